@@ -6,7 +6,8 @@ use tribune_cli_base::Command;
 use tribune_cli_base::help::Group;
 use tribune_cli_catalog::{catalog, maint, rtt, services, why_service};
 use tribune_cli_cluster::{
-    agent_control, debug, event, members, monitor, operator, recover, security, snapshot, status,
+    agent_control, debug, event, members, monitor, operator, recover, setup_and_keys, snapshot,
+    status,
 };
 use tribune_cli_kv::{lock, session, sync, watch};
 
@@ -144,8 +145,8 @@ pub const COMMANDS: &[Command] = &[
     tribune_cli_mesh::intention::MATCH,
     tribune_cli_mesh::suggest::COMMAND,
     agent_control::JOIN,
-    security::keygen::COMMAND,
-    security::keyring::COMMAND,
+    setup_and_keys::keygen::COMMAND,
+    setup_and_keys::keyring::COMMAND,
     tribune_cli_kv::COMMAND,
     tribune_cli_kv::applied::COMMAND,
     tribune_cli_kv::delete::COMMAND,
@@ -214,7 +215,7 @@ pub const COMMANDS: &[Command] = &[
     session::INFO,
     session::LIST,
     session::RENEW,
-    security::setup::COMMAND,
+    setup_and_keys::setup::COMMAND,
     snapshot::COMMAND,
     snapshot::inspect::DECODE,
     snapshot::diff::COMMAND,
@@ -224,16 +225,16 @@ pub const COMMANDS: &[Command] = &[
     status::COMMAND,
     sync::COMMAND,
     tribune_cli_catalog::sync_kubernetes::COMMAND,
-    security::tls::COMMAND,
-    security::tls::CA,
-    security::tls::CA_CREATE,
-    security::tls::CERT,
-    security::tls::CERT_CREATE,
+    setup_and_keys::tls::COMMAND,
+    setup_and_keys::tls::CA,
+    setup_and_keys::tls::CA_CREATE,
+    setup_and_keys::tls::CERT,
+    setup_and_keys::tls::CERT_CREATE,
     validate::COMMAND,
     version::COMMAND,
     watch::COMMAND,
     why_service::COMMAND,
-    tribune_cli_mesh::why::COMMAND,
+    tribune_cli_mesh::why_connection::COMMAND,
     operator::datacenters::WHY,
     why_service::SERVICE,
     lb::why_url::COMMAND,

@@ -35,7 +35,7 @@ use tribune_membership::{clock_offset, consul_agents, free_space, own_cluster, s
 use tribune_metrics::Registry;
 use tribune_pki::built_in;
 use tribune_pki::built_in::Lifetimes;
-use tribune_replica::clusters::{ClusterTag, OwnCluster};
+use tribune_replica::cluster_identity::{ClusterTag, OwnCluster};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_rpc::{ConsulConnection, PortAccess};
 use tribune_server::federation_driver::CopiesState;

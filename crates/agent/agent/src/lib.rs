@@ -5,16 +5,17 @@
 
 mod bootstrap_entries;
 mod cluster_role;
+mod configured_services;
+mod configured_syncs;
+mod configured_watches;
 mod coordinate;
 mod copies;
 mod data_dir;
-mod file_sync;
 mod file_watch;
 mod gauges;
-mod grpc;
+mod grpc_ports;
 mod listeners;
 pub mod load_balancers;
-mod local_services;
 mod mesh;
 mod preflight;
 mod readiness;
@@ -25,7 +26,6 @@ mod sampling;
 mod sd_notify;
 mod signals;
 mod threads;
-mod watches;
 
 pub use self::preflight::preflight;
 pub use self::run::{run, run_embedded};

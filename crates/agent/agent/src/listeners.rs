@@ -28,7 +28,7 @@ use tribune_http_server::{Listener, ServerLimits, Tls};
 use tribune_os::files::Account;
 use tribune_pki::OwnCertificate;
 
-use crate::grpc::GrpcServer;
+use crate::grpc_ports::GrpcServer;
 use crate::rlimit;
 use crate::run::spawn_until;
 

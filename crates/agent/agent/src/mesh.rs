@@ -23,7 +23,7 @@ use tribune_mesh_control::updater::{self, CurrentToken, ProxyRequest};
 use tribune_mesh_control::{ControlError, roster};
 use tribune_mesh_model::plan::Plan;
 use tribune_mesh_model::stream::{Report, Update};
-use tribune_mesh_rules::request::{intention_regex_bytes, route_regex_bytes};
+use tribune_mesh_rules::http_matching::{intention_regex_bytes, route_regex_bytes};
 use tribune_pki::built_in::Lifetimes;
 use tribune_replica::agents::ENVOY;
 use tribune_server::mesh::{MeshSettings, MeshState};

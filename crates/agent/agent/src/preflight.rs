@@ -18,7 +18,7 @@ use tribune_ordering::Order as _;
 use tribune_server::{IDENTITY_FILE, Identity};
 use tribune_takeover::{Takeover, TakeoverError};
 
-use crate::local_services::ReloadableProber;
+use crate::configured_services::ReloadableProber;
 use crate::{bootstrap_entries, load_balancers};
 
 /// Checks whether an agent could start with this configuration, and returns the warnings.

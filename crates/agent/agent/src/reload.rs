@@ -19,13 +19,13 @@ use tribune_http_api::api::lifecycle::ReloadError;
 use tribune_local_services::Local;
 use tribune_metrics::Gauge;
 
-use crate::file_sync::FileSyncs;
+use crate::configured_services::ReloadableProber;
+use crate::configured_syncs::FileSyncs;
+use crate::configured_watches::Watches;
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
 use crate::load_balancers::{LoadBalancers, Owner};
-use crate::local_services::ReloadableProber;
-use crate::watches::Watches;
-use crate::{local_services, sd_notify, watches};
+use crate::{configured_services, configured_watches, sd_notify};
 
 /// The parts of a running agent that a reload changes.
 pub struct Reloader {
@@ -100,7 +100,7 @@ impl Reloader {
         loaded.config.join.label.clone_from(&current.join.label);
 
         let config = &loaded.config;
-        let new_watches = watches::of(config)?;
+        let new_watches = configured_watches::of(config)?;
         let api = self.handle.api();
         let listener_tls = self.listeners.prepare(config)?;
         let tls_between_agents = api.security.tls.prepare(config)?;
@@ -110,7 +110,7 @@ impl Reloader {
             .load_balancers
             .prepare(Owner::Agent(config), ENDING_TIME_OPTIONAL)
             .await?;
-        local_services::reload(config, &self.local).await?;
+        configured_services::reload(config, &self.local).await?;
 
         // From here on the reload cannot fail, and errors are only logged.
         if let Err(error) = api.security.access.reload(config) {

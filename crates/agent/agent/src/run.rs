@@ -49,20 +49,20 @@ use tribune_state::View;
 use tribune_telemetry::{Collector, Telemetry};
 
 use crate::cluster_role::Participant;
+use crate::configured_services::ReloadableProber;
+use crate::configured_syncs::FileSyncs;
+use crate::configured_watches::Watches;
 use crate::data_dir::Data;
-use crate::file_sync::FileSyncs;
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
 use crate::load_balancers::{LoadBalancers, Owner};
-use crate::local_services::ReloadableProber;
 use crate::readiness::StartingAgent;
 use crate::reload::{Reloader, cluster_limits};
 use crate::signals::{PidFile, Signals};
 use crate::threads::Threads;
-use crate::watches::Watches;
 use crate::{
-    bootstrap_entries, coordinate, data_dir, file_sync, gauges, local_services, mesh, sampling,
-    sd_notify, watches,
+    bootstrap_entries, configured_services, configured_syncs, configured_watches, coordinate,
+    data_dir, gauges, mesh, sampling, sd_notify,
 };
 
 /// Runs the `agent` command with its arguments, until a signal or an API request stops the agent.
@@ -387,7 +387,7 @@ impl Agent {
             tokens: access.tokens.subscribe(),
             name_holder: pool.name_holder(),
         };
-        let local = local_services::start(
+        let local = configured_services::start(
             &config,
             identity,
             cluster.clone(),
@@ -419,7 +419,7 @@ impl Agent {
         syncs.replace(&config.syncs).await;
         let reports = handle.api().reports.clone();
         let node = config.node.name.clone();
-        let reporting = file_sync::send::run(reports, node, access.clone(), cluster.clone());
+        let reporting = configured_syncs::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
 
         // The roster is the list of the mesh proxies that are, or recently were, connected.
@@ -461,7 +461,7 @@ impl Agent {
 
         // Start the watches and the load balancers.
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
-        watches.replace(watches::of(&config)?).await;
+        watches.replace(configured_watches::of(&config)?).await;
         let mut load_balancers = LoadBalancers::of_agent(handle.clone());
         let prepared = load_balancers
             .prepare(Owner::Agent(&config), ENDING_TIME_MAX)
@@ -528,7 +528,7 @@ fn run_announcers(
     tasks: &mut JoinSet<()>,
 ) {
     spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
-    let cut_off = local_services::cut_off::announce(handle.api());
+    let cut_off = configured_services::cut_off::announce(handle.api());
     spawn_until(shutdown, tasks, cut_off);
     let silent_proxies = announce_silent_proxies(handle.api(), local.clone());
     spawn_until(shutdown, tasks, silent_proxies);
@@ -550,7 +550,7 @@ fn run_with_acl(
     let report =
         tribune_backup::tokens::report(handle.config(), tokens(), cluster(), local.clone());
     spawn_until(shutdown, tasks, report);
-    let announce = local_services::refused_tokens::announce(handle.api(), local.clone());
+    let announce = configured_services::refused_tokens::announce(handle.api(), local.clone());
     spawn_until(shutdown, tasks, announce);
 }
 

@@ -16,8 +16,8 @@ use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_model::{EntryRow, kind};
 use tribune_mesh_rules::intention::Intention;
 use tribune_state::acl::{AclKind, AclRow, Details};
-use tribune_state::connect::MeshCa;
 use tribune_state::history::{HistoryRow, Limits, Rule};
+use tribune_state::mesh_ca::MeshCa;
 
 use crate::{Row, to_json};
 

@@ -6,10 +6,10 @@ use tribune_api::catalog::{Node, NodeService};
 use tribune_api::health::HealthCheck;
 use tribune_api::prepared_query::PreparedQuery;
 use tribune_api::time::GoTime;
+use tribune_state::cluster_settings::AutopilotRow;
 use tribune_state::history::{HistoryRow, PreviousState, Rule};
 use tribune_state::secret::HIDDEN;
 use tribune_state::session::{Behavior, SessionRow};
-use tribune_state::system::AutopilotRow;
 
 use crate::Row;
 

@@ -261,7 +261,7 @@ proptest! {
 #[test]
 fn an_active_root_without_a_cluster_id_is_not_exported() {
     let convert = |active| {
-        let root = tribune_state::connect::CaRoot {
+        let root = tribune_state::mesh_ca::CaRoot {
             id: "root".to_owned(),
             name: "root".to_owned(),
             serial_number: 1,

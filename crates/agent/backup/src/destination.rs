@@ -16,7 +16,7 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::runtime::BackupConfig;
 use tribune_os::files::{sync_all, sync_data};
 use tribune_os::posix::fs::ioctl_fionread;
-use tribune_state::age::AgeClock;
+use tribune_state::age_clock::AgeClock;
 
 use super::ArchiveParts;
 use super::retention::{BackupName, delete_old, files};

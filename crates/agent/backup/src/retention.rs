@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use tribune_config::runtime::BackupConfig;
 use tribune_ordering::Order as _;
 use tribune_state::Index;
-use tribune_state::age::AgeClock;
+use tribune_state::age_clock::AgeClock;
 
 const EXTENSION: &str = ".snap";
 

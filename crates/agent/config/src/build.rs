@@ -13,11 +13,11 @@ use super::error::Findings;
 use super::runtime::{Host, RuntimeConfig};
 use super::settings::Settings;
 use super::tls::{GrpcConfig, RpcTls, TlsListener};
-use super::{known_keys, network, rules, tls};
+use super::{known_keys, listen_addresses, tls, validation};
 
 /// Builds the configuration and checks every rule, so that one run reports all mistakes.
 pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> RuntimeConfig {
-    rules::values(settings, findings);
+    validation::values(settings, findings);
     let rpc_tls = RpcTls::read(settings, findings);
     let get_setting = |key: &str| settings.get(key);
     let https = TlsListener::read(settings, "https", findings);
@@ -27,12 +27,12 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
         role: known_keys::RoleConfig::read(get_setting),
         autopilot: known_keys::AutopilotConfig::read(get_setting),
         backup: known_keys::BackupConfig::read(get_setting),
-        feature_gates: rules::feature_gates::read(settings, findings),
-        network: network::build(settings, host, findings),
+        feature_gates: validation::feature_gates::read(settings, findings),
+        network: listen_addresses::build(settings, host, findings),
         join: known_keys::JoinConfig::read(get_setting),
-        ca: rules::certificates::lifetimes(settings, findings),
-        audit: rules::audit::read(settings, findings),
-        encrypt: Secret::new(rules::encryption_key(settings, findings)),
+        ca: validation::certificates::lifetimes(settings, findings),
+        audit: validation::audit::read(settings, findings),
+        encrypt: Secret::new(validation::encryption_key(settings, findings)),
         http: known_keys::HttpConfig::read(get_setting),
         dns: known_keys::DnsConfig::read(get_setting),
         limits: known_keys::LimitsConfig::read(get_setting),
@@ -55,12 +55,13 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
         // These two lists are read together, below.
         load_balancers: Vec::new(),
         front_doors: Vec::new(),
-        syncs: rules::sync::read(settings, findings),
+        syncs: validation::sync::read(settings, findings),
         settings: settings.clone(),
     };
-    (config.load_balancers, config.front_doors) = rules::load_balancers::read(settings, findings);
-    rules::complete(&mut config, settings, host, findings);
-    rules::adjusted::warn(&config, findings);
+    (config.load_balancers, config.front_doors) =
+        validation::load_balancers::read(settings, findings);
+    validation::complete(&mut config, settings, host, findings);
+    validation::adjusted::warn(&config, findings);
     config
 }
 

@@ -11,7 +11,7 @@ use tribune_api::decode::{Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::schema::{Field, Schema, Type, is_same_field};
 
-use super::schema::{ErrorCollector, GoType, advice, join};
+use super::type_check::{ErrorCollector, GoType, advice, join};
 use super::value::{Data, Value};
 
 /// Converts a service definition from a file to the JSON that the HTTP API accepts.

@@ -5,7 +5,7 @@ use tribune_api::duration::GoDuration;
 use tribune_balancer_core::matcher::url::replace_login;
 
 use super::known_keys::{KeyType, find};
-use super::network::cloud::CloudJoin;
+use super::listen_addresses::cloud::CloudJoin;
 use super::settings::Settings;
 
 /// Returns the value to show for a key. A key that is not set shows its default if the agent uses

@@ -148,7 +148,7 @@ mod tests {
         findings.rule(forged);
         for text in [r#"{"a\nforged": 1}"#, r#"{"ports": {"http": "a\nforged"}}"#] {
             let root = crate::json::parse(text).unwrap();
-            crate::schema::read(
+            crate::type_check::read(
                 forged,
                 &root,
                 &mut crate::Settings::new(false),

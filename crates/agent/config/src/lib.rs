@@ -10,6 +10,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod address_templates;
 mod build;
 mod definitions;
 pub mod display;
@@ -19,16 +20,15 @@ pub mod flags;
 pub mod hcl;
 pub mod json;
 pub mod known_keys;
+mod listen_addresses;
 mod local_services;
-mod network;
 pub mod policy;
-pub mod rules;
 pub mod runtime;
-mod schema;
 pub mod settings;
 mod sources;
-mod templates;
 mod tls;
+mod type_check;
+pub mod validation;
 pub mod value;
 
 use serde_json::Value as Json;
@@ -37,13 +37,13 @@ pub use self::environment::{Environment, Machine};
 use self::error::Findings;
 pub use self::error::{ConfigError, ConfigErrors};
 pub use self::flags::{AgentArgs, parse_agent_args};
+pub use self::listen_addresses::cloud::{CloudJoin, CloudJoinError, Provider};
 pub use self::local_services::settings as local_service_settings;
-pub use self::network::cloud::{CloudJoin, CloudJoinError, Provider};
-pub use self::rules::hardened::open_parts;
 use self::runtime::Host;
 pub use self::runtime::RuntimeConfig;
 use self::settings::Settings;
 pub use self::tls::{RpcTls, TlsListener, TlsSettingsError, provider as tls_provider};
+pub use self::validation::hardened::open_parts;
 
 /// A configuration that has passed validation, with its warnings.
 #[derive(Clone, Debug, PartialEq)]
@@ -79,7 +79,7 @@ pub fn load(args: &AgentArgs, environment: &dyn Environment) -> Result<Loaded, C
 /// # Errors
 /// If a template is invalid.
 pub fn expand_address(text: &str) -> Result<String, Box<dyn std::error::Error>> {
-    Ok(templates::expand(text, &Machine.addresses())?.text)
+    Ok(address_templates::expand(text, &Machine.addresses())?.text)
 }
 
 /// Loads the configuration for the `validate` command. The files may be meant for another machine.
@@ -192,8 +192,8 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
 
     findings.warnings.extend(settings.resolve_aliases());
     // Set the values that `hardened` implies, and report the settings that contradict them.
-    rules::hardened::require(&mut settings, &mut findings);
-    network::expand_joins(&mut settings, host, &mut findings);
+    validation::hardened::require(&mut settings, &mut findings);
+    listen_addresses::expand_joins(&mut settings, host, &mut findings);
     let config = build::build(&settings, host, &mut findings);
     let remarks = std::mem::take(&mut findings.remarks);
     let warnings = findings.finish()?;

@@ -17,12 +17,12 @@ pub use super::known_keys::{
     AutopilotConfig, BackupConfig, ChecksConfig, DnsConfig, FlapConfig, HttpConfig, JoinConfig,
     LimitsConfig, LogConfig, NodeConfig, RoleConfig, SecurityConfig, TelemetryConfig, UiConfig,
 };
-pub use super::network::{Host, ListenAddress, NetworkConfig, PortClaim, UnixSockets};
-pub use super::rules::adjusted::{KEEPALIVE_TIME_MIN, UDP_ANSWERS_MAX};
-pub use super::rules::audit::{AuditConfig, AuditSink};
-pub use super::rules::load_balancers::{BalancerConfig, BalancerError, FrontDoorConfig};
+pub use super::listen_addresses::{Host, ListenAddress, NetworkConfig, PortClaim, UnixSockets};
 use super::settings::Settings;
 use super::tls::{GrpcConfig, RpcTls, TlsListener};
+pub use super::validation::adjusted::{KEEPALIVE_TIME_MIN, UDP_ANSWERS_MAX};
+pub use super::validation::audit::{AuditConfig, AuditSink};
+pub use super::validation::load_balancers::{BalancerConfig, BalancerError, FrontDoorConfig};
 
 #[derive(Clone, Debug, PartialEq, SendSync)]
 pub struct RuntimeConfig {

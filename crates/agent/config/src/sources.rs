@@ -16,7 +16,7 @@ use super::flags::AgentArgs;
 use super::known_keys::KeyType;
 use super::settings::Settings;
 use super::value::SyntaxError;
-use super::{hcl, json, schema};
+use super::{hcl, json, type_check};
 
 /// Reads and merges all sources. The result is incomplete if `findings` reports an unreadable
 /// source.
@@ -229,7 +229,7 @@ impl Sources<'_> {
         match parsed {
             Ok(root) => {
                 let mut file_settings = Settings::new(self.settings.is_dev());
-                schema::read(name, &root, &mut file_settings, self.findings);
+                type_check::read(name, &root, &mut file_settings, self.findings);
                 if file_settings.get("paths_relative_to_file") {
                     let directory = Path::new(name).parent().unwrap_or(Path::new(""));
                     resolve_relative_paths(directory, &mut file_settings);

@@ -8,14 +8,14 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod audit;
+mod connections;
 mod context;
 mod dispatch;
 mod methods;
-mod port;
 mod route;
 mod table;
 
+pub use self::connections::serve;
 use self::context::Context;
 pub use self::context::Peer;
 pub use self::dispatch::{Request, method_names};
-pub use self::port::serve;

@@ -12,12 +12,12 @@
 mod addresses;
 mod all_datacenters;
 mod finder;
-mod forward;
 mod lookup;
 mod metadata;
 pub mod names;
 mod question;
 mod record_sets;
+mod recursors;
 mod request;
 mod responder;
 mod serve;
@@ -32,9 +32,9 @@ use tribune_config::RuntimeConfig;
 use tribune_config::runtime::UDP_ANSWERS_MAX;
 use tribune_sorted::SortedSet;
 
-pub use self::forward::{Forward, Forwarder};
 use self::lookup::LookupResult;
 use self::record_sets::RecordSets;
+pub use self::recursors::{Forward, Forwarder};
 pub use self::serve::open;
 use self::source::{Shuffler, Source, limit};
 use self::wire::{CLASS_IN, Code, Limits, Reply, TYPE_SRV, UDP_BYTES};

@@ -4,8 +4,8 @@
 use tribune_cluster::Read;
 use tribune_cluster::shared_answer::Rows;
 use tribune_state::catalog::{Catalog, NodeInfo};
+use tribune_state::cluster_settings::SystemInfo;
 use tribune_state::query::{self, NodeServices, TypedQuery};
-use tribune_state::system::SystemInfo;
 use tribune_state::{Caller, NodeName, Query};
 
 use crate::{Api, HttpError};

@@ -2,7 +2,7 @@
 
 use tribune_api::listing::Health;
 use tribune_state::catalog::Instance;
-use tribune_state::listing::{Sidecars, instance_health};
+use tribune_state::paged_lists::{Sidecars, instance_health};
 
 /// A lookup table for the combined health of a service instance and its sidecar proxy. To save
 /// memory, the table contains only the sidecars that are not passing.

@@ -21,7 +21,7 @@ use tribune_http_server::Reply;
 use tribune_http_server::encode::encode;
 use tribune_http_server::params::Params;
 use tribune_state::filter::{CHECK, INSTANCE, NODE};
-use tribune_state::listing::{List, ListQuery, Listed, ROWS_MAX, StatusSelection};
+use tribune_state::paged_lists::{List, ListQuery, Listed, ROWS_MAX, StatusSelection};
 use tribune_state::{Index, query};
 
 /// How long requests with `?cached` may still get a previously computed list, even if the

@@ -23,12 +23,12 @@ use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_replica::agents::{
     self, ASKS_FOR_STANDBY, MET_SERVERS, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE,
 };
-use tribune_replica::clusters::{ClusterTag, OtherServers, ServingState};
+use tribune_replica::cluster_identity::{ClusterTag, OtherServers, ServingState};
 use tribune_replica::consul_members::{
     Candidate, ConsulQuorum, PoolCensus, ServingPolicy, is_consul,
 };
 use tribune_server::{NEW_LEADER_EVENT, Server};
-use tribune_state::system::Mode;
+use tribune_state::cluster_settings::Mode;
 use tribune_state::{Caller, Index, Source, query};
 
 use crate::joining::join_one;

@@ -13,7 +13,7 @@ use tribune_config::CloudJoin;
 use tribune_gossip::{Members, NodeName};
 use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_ordering::Order as _;
-use tribune_replica::clusters::ClusterId;
+use tribune_replica::cluster_identity::ClusterId;
 
 /// The delay after the first failure to join an agent. It doubles with each further one.
 pub const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);

@@ -1,6 +1,6 @@
 //! Publishes in the gossip pool which cluster this agent belongs to, and remembers that on disk.
 //! One pool may contain the agents of several clusters.
-//! `tribune_replica::clusters` decides which cluster it is, and when a server moves to another one.
+//! `tribune_replica::cluster_identity` decides which cluster it is, and when a server moves to another one.
 //! Servers also publish the health of their disks.
 
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use tribune_config::RuntimeConfig;
 use tribune_gossip_driver::own_cluster::RememberedCluster;
 use tribune_gossip_driver::{known_agents, own_cluster};
 use tribune_os::process::program;
-use tribune_replica::clusters::{ClusterId, ClusterTag};
+use tribune_replica::cluster_identity::{ClusterId, ClusterTag};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_server::Identity;
 

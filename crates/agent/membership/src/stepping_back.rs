@@ -1,15 +1,15 @@
 //! When two Tribune clusters share a gossip pool, only one may serve Consul's agents: the one with
 //! the higher priority, which the code calls its claim. This module keeps a server's claim in its
 //! gossip tag and on disk, together with the cluster that it has yielded to.
-//! `tribune_replica::clusters` decides which claim wins.
+//! `tribune_replica::cluster_identity` decides which claim wins.
 
 use std::path::Path;
 
 use tribune_base::clock::wall_ms;
 use tribune_gossip_driver::{Stopped, known_agents};
 use tribune_replica::agents::SERVES_CONSUL;
-use tribune_replica::clusters::{ClaimTag, OtherServers, ServingState};
-use tribune_state::system::Mode;
+use tribune_replica::cluster_identity::{ClaimTag, OtherServers, ServingState};
+use tribune_state::cluster_settings::Mode;
 
 use crate::LanPool;
 use crate::remembered_agents::use_disk;

@@ -17,7 +17,7 @@ use tribune_gossip::Tags;
 use tribune_gossip_driver::{Gossip, PoolHandle};
 use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents::{BAD_TOKEN, PRIMARY, PROMOTION};
-use tribune_replica::clusters::{CLUSTER, ClusterTag};
+use tribune_replica::cluster_identity::{CLUSTER, ClusterTag};
 use tribune_server::federation_driver::Announcement;
 
 use crate::removed_datacenters;

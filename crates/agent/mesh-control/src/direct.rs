@@ -7,7 +7,7 @@
 use std::future::pending;
 
 use tribune_base::task::{Task, boxed};
-use tribune_mesh_rules::plan::DirectName;
+use tribune_mesh_rules::proxy_plan::DirectName;
 use tribune_state::acl::{Access, Resource};
 use tribune_state::{Caller, Permissions, query};
 

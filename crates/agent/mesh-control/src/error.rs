@@ -6,7 +6,7 @@ use tribune_cluster::ClusterError;
 use tribune_mesh_control_core::{OverBudget, ReadError, Refusal};
 use tribune_mesh_model::NotAProxy;
 use tribune_mesh_rules::OVER_LIMIT;
-use tribune_mesh_rules::chain::ChainError;
+use tribune_mesh_rules::discovery_chain::ChainError;
 use tribune_state::acl::Denial;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]

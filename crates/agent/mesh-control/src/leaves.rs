@@ -23,7 +23,7 @@ use tribune_mesh_control_core::Renewal;
 use tribune_pki::{CertificateInfo, EarlyCertificate, Validity, WrongDate, built_in, keys};
 use tribune_state::acl::Resource;
 use tribune_state::cache::Cache;
-use tribune_state::connect::Trust;
+use tribune_state::mesh_ca::Trust;
 use tribune_state::{Caller, Index, Permissions, Query, Secret, query};
 
 use crate::{ControlError, MeshControl};

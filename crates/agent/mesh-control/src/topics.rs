@@ -18,7 +18,7 @@ use tribune_mesh_model::stream::Certificate;
 use tribune_mesh_rules::gateway::wildcard_services;
 use tribune_state::acl::TokenRules;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::connect::Trust;
+use tribune_state::mesh_ca::Trust;
 use tribune_state::{Caller, NodeName, Query, query};
 
 use crate::control::{NextAnswer, QUIET_TIME_MAX, RETRY_PAUSE};

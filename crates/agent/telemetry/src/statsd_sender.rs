@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tribune_base::task::spawn_thread;
-use tribune_config::rules::telemetry::{COLLECTOR_PORT, CollectorAddress};
 use tribune_config::runtime::TelemetryConfig;
+use tribune_config::validation::telemetry::{COLLECTOR_PORT, CollectorAddress};
 use tribune_os::net::sockets::is_out_of_buffers;
 use tribune_os::net::udp::targets;
 

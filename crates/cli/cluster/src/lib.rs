@@ -10,6 +10,6 @@ pub mod members;
 pub mod monitor;
 pub mod operator;
 pub mod recover;
-pub mod security;
+pub mod setup_and_keys;
 pub mod snapshot;
 pub mod status;

@@ -7,7 +7,7 @@ mod datacenters;
 pub mod delete;
 mod difference;
 pub mod export;
-mod formats;
+mod file_formats;
 pub mod get;
 pub mod history;
 pub mod import;

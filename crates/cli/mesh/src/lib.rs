@@ -13,7 +13,7 @@ mod link;
 pub mod proxy;
 mod registration;
 pub mod suggest;
-pub mod why;
+pub mod why_connection;
 pub mod xds;
 
 use tribune_cli_base::input::{InputError, load};

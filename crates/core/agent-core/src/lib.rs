@@ -17,7 +17,6 @@ pub mod cache;
 mod catalog_tokens;
 mod changes;
 mod check;
-pub mod client_agent;
 mod declare;
 mod diagnostics;
 mod downtime;
@@ -25,19 +24,20 @@ mod effect;
 mod error;
 pub mod file_sync;
 mod input;
-mod journal;
 mod maintenance;
 mod register;
 mod registration_file;
+mod registration_journal;
 mod restore;
+pub mod server_requests;
 mod service;
 pub mod settings;
 mod size_limits;
 mod state;
+pub mod streamed_views;
 #[cfg(test)]
 mod tests;
 mod timers;
-pub mod views;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub use self::input::{
     CatalogSnapshot, Declarations, DeclaredService, FollowResult, FollowedNode, Input, ProbeResult,
     ProxyFacts, ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
 };
-pub use self::journal::{RestoreError, import};
+pub use self::registration_journal::{RestoreError, import};
 pub use self::settings::{CheckDelays, ProxyPorts, Scripts, Settings};
 use self::state::State;
 pub use self::timers::probe_limiter::ProbesMax;
@@ -118,7 +118,7 @@ impl AgentCore {
         file: &[u8],
         downtime: Downtime,
     ) -> Result<AgentCore, RestoreError> {
-        let mut persisted = journal::read(file)?;
+        let mut persisted = registration_journal::read(file)?;
         downtime::reset_old_results(&mut persisted, downtime);
         let declared = std::mem::take(&mut settings.declared);
         let mut state = State::new(settings);
@@ -129,7 +129,7 @@ impl AgentCore {
         }
         restore::restore(&mut state, persisted, declared)?;
         if downtime != Downtime::Brief {
-            journal::rewrite_now(&mut state);
+            registration_journal::rewrite_now(&mut state);
         }
         anti_entropy::compare_soon(&mut state);
         Ok(AgentCore {
@@ -236,9 +236,9 @@ impl AgentCore {
     /// result as `saved`. Returns a final save if some changes are not on disk yet.
     pub fn stop(mut self, saved: Option<Result<(), String>>) -> Option<Save> {
         if let Some(saved) = saved {
-            journal::on_persisted(&mut self.state, saved.is_ok());
+            registration_journal::on_persisted(&mut self.state, saved.is_ok());
         }
-        journal::unsaved(&self.state)
+        registration_journal::unsaved(&self.state)
     }
 
     /// Returns diagnostics about the runs of a service's checks and of the node's checks.
@@ -311,7 +311,7 @@ impl AgentCore {
         alias::follow(&mut self.state);
         inherit::count_results(&mut self.state);
         anti_entropy::flush(&mut self.state);
-        journal::flush(&mut self.state);
+        registration_journal::flush(&mut self.state);
         self.take_effects()
     }
 
@@ -408,7 +408,7 @@ impl AgentCore {
             Timer::SuspendCheck => {}
             Timer::FullSync => anti_entropy::on_full_sync(state),
             Timer::RetryDenied => catalog_tokens::on_retry_due(state),
-            Timer::Persist => journal::save(state),
+            Timer::Persist => registration_journal::save(state),
             // An agent that has replaced a Consul agent delays its catalog writes until its checks
             // have run once. The time limit for that delay has expired, so let the writes go ahead.
             Timer::FirstResults => inherit::complete(state),
@@ -432,7 +432,7 @@ impl AgentCore {
 
     /// Handles the result of a save. If it has failed, fails the requests that waited for it.
     fn on_persisted(&mut self, result: Result<(), String>) {
-        journal::on_persisted(&mut self.state, result.is_ok());
+        registration_journal::on_persisted(&mut self.state, result.is_ok());
         let Err(reason) = result else { return };
         let lines_on_disk = self.state.journal.saved;
         for (id, _) in self

@@ -5,7 +5,7 @@ use tribune_mesh_model::traffic::cause_over_tcp;
 use tribune_sorted::SortedMap;
 use tribune_state::ServiceName;
 use tribune_state::config_entry::WILDCARD;
-use tribune_state::connect::FailureCause;
+use tribune_state::mesh_traffic::FailureCause;
 
 use crate::facts::{Facts, FailingCalls};
 use crate::finding::{Finding, cut_name};

@@ -8,7 +8,7 @@
 use std::ops::RangeInclusive;
 
 use tribune_state::NodeName;
-use tribune_state::connect::BACKDATING_S;
+use tribune_state::mesh_ca::BACKDATING_S;
 
 use crate::facts::{Facts, RunningAgent};
 use crate::finding::Finding;

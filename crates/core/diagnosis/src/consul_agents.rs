@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use tribune_state::system::Mode;
+use tribune_state::cluster_settings::Mode;
 
 use crate::facts::{ConsulFacts, Facts};
 use crate::finding::{Finding, first_names};

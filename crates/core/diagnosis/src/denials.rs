@@ -4,7 +4,7 @@
 use tribune_mesh_model::intention::Verdict;
 use tribune_sorted::SortedMap;
 use tribune_state::ServiceName;
-use tribune_state::connect::BAD_CALLS_MIN;
+use tribune_state::mesh_traffic::BAD_CALLS_MIN;
 
 use crate::facts::{Decision, DeniedCalls, Facts};
 use crate::finding::{Finding, cut_name};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tribune_mesh_model::intention::Verdict;
 use tribune_state::catalog::CheckRow;
-use tribune_state::connect::FailureCause;
+use tribune_state::mesh_traffic::FailureCause;
 use tribune_state::push::HeldReport;
 use tribune_state::{Index, View};
 

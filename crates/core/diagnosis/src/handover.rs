@@ -6,7 +6,7 @@
 
 use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
-use tribune_state::connect::BAD_CALLS_MIN;
+use tribune_state::mesh_traffic::BAD_CALLS_MIN;
 use tribune_state::push::HeldReport;
 
 use crate::facts::{DeniedCalls, FailingCalls, LeaderFacts, ServerHealth, ServicePair};

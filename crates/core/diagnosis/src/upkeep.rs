@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribune_api::time::GoTime;
 use tribune_sorted::SortedMap;
 use tribune_state::acl::Resource;
-use tribune_state::connect::BACKDATING_S;
+use tribune_state::mesh_ca::BACKDATING_S;
 
 use crate::facts::{Facts, FederationFacts, ProbeOutcome};
 use crate::finding::{Finding, first_names};

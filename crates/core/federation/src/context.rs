@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tribune_ordering::CollectOrdered;
 use tribune_state::acl::AclKind;
-use tribune_state::copies::{
+use tribune_state::replication::{
     Claim, CopyCommand, CopyScope, Ownership, OwnershipUpdate, StreamSettings,
 };
 use tribune_state::{Caller, Command, Key, View};

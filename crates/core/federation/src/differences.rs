@@ -14,7 +14,7 @@ use tribune_mesh_rules::intention::merge;
 use tribune_state::acl::{
     ANONYMOUS_ID, Access, AclKind, AclRow, AclTables, Details, Grant, Need, Resource,
 };
-use tribune_state::copies::{Conflict, ConflictKind, CopiedRow, CopyScope, RowId};
+use tribune_state::replication::{Conflict, ConflictKind, CopiedRow, CopyScope, RowId};
 use tribune_state::{Permissions, View};
 
 use crate::logins::awaits_primary;

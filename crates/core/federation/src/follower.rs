@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_state::acl::{AclKind, Resource};
-use tribune_state::copies::{
+use tribune_state::history::{HistoryCommand, Limits};
+use tribune_state::replication::{
     CopyDetail, CopyQuery, CopyScope, EpochIndex, PartEnd, RowChange, RowId, SourceChanges, Stream,
 };
-use tribune_state::history::{HistoryCommand, Limits};
 use tribune_state::{Caller, Command, Index, Permissions, kv};
 
 use crate::differences::{abbreviated_list, may_name};

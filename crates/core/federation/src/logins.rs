@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use tribune_state::Command;
 use tribune_state::acl::{AclCommand, AclKind};
-use tribune_state::copies::{
+use tribune_state::level::LEVEL_EXPIRY;
+use tribune_state::replication::{
     Conflict, ConflictKind, CopiedRow, CopyScope, CopyTables, Lineage, RowId, SourceChanges,
     UNKNOWN_EPOCH, VersionedRow, is_revoked_login, issued_tokens, method_was_deleted_here,
 };
-use tribune_state::level::LEVEL_EXPIRY;
 
 use crate::ServerContext;
 

@@ -6,7 +6,7 @@
 
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 use tribune_state::codec::encoded_bytes;
-use tribune_state::copies::{CopyCommand, CopyScope, PartEnd, PlanPart, RowChange};
+use tribune_state::replication::{CopyCommand, CopyScope, PartEnd, PlanPart, RowChange};
 use tribune_state::{Command, Index};
 
 use crate::ServerContext;

@@ -16,11 +16,11 @@ use tribune_ordering::{CollectOrdered, Order};
 use tribune_sorted::SortedSet;
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
 use tribune_state::backup::tokens::kept_name;
-use tribune_state::copies::{
+use tribune_state::level::LEVEL_EXPIRY;
+use tribune_state::replication::{
     Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, IntentionId, Lineage, RowChange,
     RowId, RowVersion, SourceChanges, SourceHead, VersionedRow,
 };
-use tribune_state::level::LEVEL_EXPIRY;
 use tribune_state::secret::HIDDEN;
 
 use crate::verdict::{Comparison, RowPair, SourceRelation, SourceState, Verdict, conflict};

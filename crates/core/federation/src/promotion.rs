@@ -10,7 +10,7 @@
 //! its *cursor* is the position that it has reached in the other datacenter's log.
 
 use tribune_api::operator::copies::Promotion;
-use tribune_state::copies::{
+use tribune_state::replication::{
     Claim, CopyDetail, CopyProgress, CopyQuery, CopyScope, EpochIndex, Lineage, Ownership, PartEnd,
     RowChange, SourceChanges,
 };

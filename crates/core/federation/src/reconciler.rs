@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tribune_sorted::SortedMap;
 use tribune_state::Command;
-use tribune_state::copies::{
+use tribune_state::replication::{
     Claim, ConflictKind, CopyCommand, CopyScope, Ownership, StreamSettings,
 };
 

@@ -14,9 +14,9 @@ use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 use tribune_ordering::{CollectOrdered, Order};
 use tribune_state::acl::{ANONYMOUS_ID, AclCommand, AclKind, AclRow, CopyChange};
 use tribune_state::config_entry::EntryCommand;
-use tribune_state::copies::{CopiedRow, CopyScope, KEY_ORIGINS, RowId};
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
 use tribune_state::push::{self, Edit};
+use tribune_state::replication::{CopiedRow, CopyScope, KEY_ORIGINS, RowId};
 use tribune_state::{Command, Index, Key, View};
 
 use crate::parts::batches;

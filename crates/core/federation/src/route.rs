@@ -7,7 +7,7 @@
 use tribune_mesh_rules::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
-use tribune_state::copies::{ConflictKind, CopyCommand, RowId, refuse_copied_keys};
+use tribune_state::replication::{ConflictKind, CopyCommand, RowId, refuse_copied_keys};
 use tribune_state::{Caller, Command, Origin, Outcome, Permissions, Refusal, View};
 
 use crate::ServerContext;

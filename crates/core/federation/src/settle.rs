@@ -16,7 +16,7 @@ use tribune_mesh_rules::write::check_graph;
 use tribune_ordering::Order;
 use tribune_sorted::SortedSet;
 use tribune_state::acl::{Access, AclKind, Denial, Grant, Resource};
-use tribune_state::copies::{
+use tribune_state::replication::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, Era, PartEnd, RowChange, RowId,
     SourceHead, VersionedRow,
 };

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tribune_ordering::{CollectOrdered, Order};
 use tribune_state::Caller;
 use tribune_state::acl::{AclKind, AclRow, Authorizer, Grant, Need, Resource};
-use tribune_state::copies::{Claim, CopyScope, Lineage, RowId};
+use tribune_state::replication::{Claim, CopyScope, Lineage, RowId};
 
 use crate::ServerContext;
 

@@ -8,7 +8,7 @@
 //! is the point up to which this datacenter has replicated the primary's ACL objects.
 
 use tribune_state::acl::{AclCommand, AclKind, AclRow, CopyChange, Grant};
-use tribune_state::copies::{CopyCommand, CopyScope, RowId, SourceChanges};
+use tribune_state::replication::{CopyCommand, CopyScope, RowId, SourceChanges};
 use tribune_state::{Caller, Command};
 
 use crate::ServerContext;

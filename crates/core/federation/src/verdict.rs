@@ -15,7 +15,7 @@ use tribune_mesh_model::{EntryRow, kind};
 use tribune_mesh_rules::intention::merge::{self, Versions};
 use tribune_sorted::SortedSet;
 use tribune_state::acl::{AclKind, AclRow};
-use tribune_state::copies::{
+use tribune_state::replication::{
     Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, Era, IntentionId, Lineage, RowId,
     VersionedRow,
 };

@@ -8,7 +8,7 @@
 //!
 //! Invariant: a new leaf chains to a root that every datacenter trusts, even one that is cut off.
 
-use tribune_state::connect::{CaRoot, PublicCaRoot, Trust};
+use tribune_state::mesh_ca::{CaRoot, PublicCaRoot, Trust};
 
 use crate::CaContext;
 use crate::context::made_at_s;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use tribune_state::connect::{
+use tribune_state::level::LEVEL_EXPIRY;
+use tribune_state::mesh_ca::{
     BACKDATING_S, CaLedger, CaRoot, ConnectCommand, LedgerChange, PublicCaRoot,
 };
-use tribune_state::level::LEVEL_EXPIRY;
 use tribune_state::{Command, View};
 
 /// A datacenter's CA, as one server sees it at one moment.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::Command;
-use tribune_state::connect::{Confirmations, LeafKind, LedgerChange, Trust};
+use tribune_state::mesh_ca::{Confirmations, LeafKind, LedgerChange, Trust};
 
 use crate::{CaContext, change_ledger, holds};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::Command;
-use tribune_state::connect::{LeafKind, LedgerChange, RootUse};
+use tribune_state::mesh_ca::{LeafKind, LedgerChange, RootUse};
 
 use crate::context::made_at_s;
 use crate::{CaContext, chains, change_ledger};

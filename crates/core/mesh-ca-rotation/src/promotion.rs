@@ -4,7 +4,7 @@
 //! The new primary takes over the settings of the old one. The promotion is refused if that would
 //! override a setting of the new primary, or replace a key or a root that an operator supplied.
 
-use tribune_state::connect::{SettingValue, SharedSettings};
+use tribune_state::mesh_ca::{SettingValue, SharedSettings};
 
 use crate::CaContext;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tribune_state::connect::CaRoot;
+use tribune_state::mesh_ca::CaRoot;
 
 use crate::CaContext;
 use crate::context::made_at_s;

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::Command;
-use tribune_state::connect::{ConnectCommand, LeafKind};
+use tribune_state::mesh_ca::{ConnectCommand, LeafKind};
 
 use crate::datacenters::{self, Reports, RootReport, WanDatacenters};
 use crate::{CaContext, holds};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tribune_mesh_model::plan::Plan;
 use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, Registration, WILDCARD};
-use tribune_mesh_rules::plan::{self, DirectName, PlanInputs};
+use tribune_mesh_rules::proxy_plan::{self, DirectName, PlanInputs};
 use tribune_state::Permissions;
 use tribune_state::acl::{Access, Resource};
 use tribune_state::config_entry::EntryQuery;
@@ -164,9 +164,9 @@ impl Planner<'_> {
             forbidden: &forbidden,
             agent_memory_bytes: self.facts.memory_bytes,
         };
-        let mut plan = plan::build(proxy, inputs);
+        let mut plan = proxy_plan::build(proxy, inputs);
         if self.facts.advertises_ipv6 {
-            plan::open_to_ipv6(&mut plan);
+            proxy_plan::open_to_ipv6(&mut plan);
         }
         if !self.facts.merges_defaults {
             plan.warnings
@@ -198,7 +198,7 @@ impl Planner<'_> {
             forbidden: &forbidden,
             agent_memory_bytes: self.facts.memory_bytes,
         };
-        Some(plan::direct(name, inputs))
+        Some(proxy_plan::direct(name, inputs))
     }
 
     /// Finds the services that a proxy calls or accepts calls for. For a sidecar, they come from
@@ -206,7 +206,7 @@ impl Planner<'_> {
     fn scope(&mut self, proxy: &Registration) -> Option<Scope> {
         if proxy.kind == ProxyKind::Sidecar {
             return Some(Scope {
-                services: plan::related_services(&proxy.proxy),
+                services: proxy_plan::related_services(&proxy.proxy),
                 ..Scope::default()
             });
         }

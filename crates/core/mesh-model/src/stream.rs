@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribune_state::Secret;
-use tribune_state::connect::{CallReport, Calls};
+use tribune_state::mesh_traffic::{CallReport, Calls};
 
 use crate::plan::{Plan, Source};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::listing::Health;
-use tribune_state::connect::{CallSummary, FailureCause};
+use tribune_state::mesh_traffic::{CallSummary, FailureCause};
 
 use crate::intention::Verdict;
 

@@ -13,7 +13,7 @@ use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, WILDCARD, kind};
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_state::catalog::{Instance, SERVER_SERVICE};
 
-use crate::chain::protocol_of;
+use crate::discovery_chain::protocol_of;
 use crate::validation::{InvalidEntry, require};
 
 /// An item of a gateway's list of services.

@@ -6,11 +6,11 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-pub mod chain;
+pub mod discovery_chain;
 pub mod gateway;
+pub mod http_matching;
 pub mod intention;
-pub mod plan;
-pub mod request;
+pub mod proxy_plan;
 pub mod validation;
 pub mod warnings;
 pub mod write;

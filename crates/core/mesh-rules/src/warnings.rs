@@ -24,7 +24,7 @@ use tribune_mesh_model::settings::{
 use tribune_mesh_model::{ProxyKind, WILDCARD, kind};
 use tribune_ordering::Order as _;
 
-use crate::request::template::{self, Part};
+use crate::http_matching::template::{self, Part};
 
 /// The start of the warning for settings that only Envoy applies.
 pub const ONLY_ENVOY: &str = "Envoy obeys these settings, but Tribune's own proxy does not";

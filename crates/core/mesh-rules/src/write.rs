@@ -18,10 +18,10 @@ use tribune_mesh_model::{EntryTables, Protocol, WILDCARD, kind};
 use tribune_sorted::SortedMap;
 use tribune_state::acl::{Access, Denial};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
-use tribune_state::copies::IntentionId;
+use tribune_state::replication::IntentionId;
 use tribune_state::{Permissions, Secret};
 
-use crate::chain::{self, ChainError, ChainRequest};
+use crate::discovery_chain::{self, ChainError, ChainRequest};
 use crate::validation::{InvalidEntry, require, validate};
 use crate::{OVER_LIMIT, intention};
 
@@ -224,7 +224,7 @@ fn is_chain_too_large(entries: &EntryTables, datacenter: &str, service: &str) ->
         ..ChainRequest::default()
     };
     matches!(
-        chain::compile(entries, &request),
+        discovery_chain::compile(entries, &request),
         Err(ChainError::TooLarge(_))
     )
 }
@@ -357,7 +357,7 @@ pub fn check_graph(
             datacenter,
             ..ChainRequest::default()
         };
-        let protocol = match chain::compile(entries, &request) {
+        let protocol = match discovery_chain::compile(entries, &request) {
             Err(ChainError::TooLarge(service)) => {
                 too_large.push(service);
                 continue;
@@ -425,7 +425,9 @@ fn affected_services(entries: &EntryTables, changed_kind: &str, name: &str) -> V
             .map(|row| row.links.clone())
             .unwrap_or_default(),
         kind::INTENTIONS => vec![name.to_owned()],
-        _ if kind::OF_CHAIN.contains(&changed_kind) => chain::with_dependants(entries, name),
+        _ if kind::OF_CHAIN.contains(&changed_kind) => {
+            discovery_chain::with_dependants(entries, name)
+        }
         _ => Vec::new(),
     };
     let mut seen = BTreeSet::new();

@@ -13,7 +13,7 @@ use tribune_state::NodeName;
 use tribune_state::ids::is_same_datacenter;
 use uuid::Uuid;
 
-use crate::clusters::{CLUSTER, ClusterTag};
+use crate::cluster_identity::{CLUSTER, ClusterTag};
 use crate::consul_members::{Program, TRIBUNE_BUILD, is_consul};
 use crate::disk_health::{DISK, DiskHealth};
 use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
@@ -44,7 +44,7 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 ///
 /// If several Tribune clusters share a gossip pool, only one of them may do that. The tag's value
 /// gives the priority of the server's cluster, and the highest priority wins. For the format, see
-/// [`crate::clusters::ClaimTag`].
+/// [`crate::cluster_identity::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
 /// A gossip tag that a server of a new cluster sets if it sees another cluster's servers in the

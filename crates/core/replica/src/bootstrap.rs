@@ -14,8 +14,8 @@ use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use uuid::Uuid;
 
-use crate::clusters;
-use crate::clusters::{ClusterId, ClusterTag};
+use crate::cluster_identity;
+use crate::cluster_identity::{ClusterId, ClusterTag};
 use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
 use crate::message::Hello;
 
@@ -181,7 +181,7 @@ impl ClusterDiscovery<'_> {
     /// cluster may.
     ///
     /// The server wants the cluster that it belonged to before. If it remembers none,
-    /// `clusters::choose` picks one from the gossip pool. The result is `None` if neither gives a
+    /// `cluster_identity::choose` picks one from the gossip pool. The result is `None` if neither gives a
     /// cluster.
     ///
     /// The result is also `None` if the wanted cluster is the only one in the pool, and has no
@@ -194,7 +194,7 @@ impl ClusterDiscovery<'_> {
                     let status_if_server = other.is_server.then_some(other.status);
                     (other.cluster, status_if_server)
                 });
-                clusters::choose(agents)?.id
+                cluster_identity::choose(agents)?.id
             }
         };
 
@@ -338,7 +338,7 @@ fn others<'a>(pool: &'a PoolMembers, own_name: &NodeName) -> impl Iterator<Item 
 
 #[cfg(test)]
 mod tests {
-    use tribune_state::system::ServerRow;
+    use tribune_state::cluster_settings::ServerRow;
 
     use super::*;
     use crate::disk_health::DiskHealth;

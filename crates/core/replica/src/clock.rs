@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use tribune_state::connect::BACKDATING_S;
+use tribune_state::mesh_ca::BACKDATING_S;
 
 use crate::consensus::ELECTION_TICKS;
 

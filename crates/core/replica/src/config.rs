@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_state::catalog::Register;
+use tribune_state::cluster_settings::AutopilotSettings;
 use tribune_state::config_entry::{EntryRow, EntryTables, kind};
-use tribune_state::connect::CaRoot;
-use tribune_state::system::AutopilotSettings;
+use tribune_state::mesh_ca::CaRoot;
 
 use crate::message::Hello;
 

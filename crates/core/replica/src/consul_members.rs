@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 
 use tribune_gossip::{Member, Members};
 use tribune_state::catalog::{Catalog, SERVER_SERVICE};
-use tribune_state::system::Mode;
+use tribune_state::cluster_settings::Mode;
 use tribune_state::{Caller, Query, Source, View};
 
 use crate::agents::{ROLE, ROLE_SERVER, TRIBUNE_ROLE, is_of, port_address, status};
@@ -320,7 +320,7 @@ impl Candidate {
 mod tests {
     use tribune_gossip::MemberStatus::{Alive, Failed, Left};
     use tribune_gossip::{MemberStatus, NodeDescription, NodeName, Tags};
-    use tribune_state::system::Mode::{Serving, Standby, Withdrawn};
+    use tribune_state::cluster_settings::Mode::{Serving, Standby, Withdrawn};
 
     use super::*;
     use crate::agents;

@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tribune_state::cluster_settings::ServerRow;
 use tribune_state::level::Level;
-use tribune_state::system::ServerRow;
 use tribune_state::{Event, Outcome, View};
 use tribune_storage::Batch;
 
-use crate::clusters::ClusterTag;
+use crate::cluster_identity::ClusterTag;
 use crate::consensus::members::Members;
 use crate::disk_health::DiskHealth;
 use crate::fatal::Fatal;

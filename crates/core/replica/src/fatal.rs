@@ -3,7 +3,7 @@
 use tribune_state::NodeName;
 use tribune_state::level::UnknownLevel;
 
-use crate::clusters::ClusterId;
+use crate::cluster_identity::ClusterId;
 
 /// Why the process must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
-use tribune_state::system::ServerRow;
+use tribune_state::cluster_settings::ServerRow;
 
 use crate::fatal::Fatal;
 use crate::message::Hello;
@@ -199,7 +199,7 @@ pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fat
 #[cfg(test)]
 mod tests {
     use tribune_state::Index;
-    use tribune_state::system::Recovery;
+    use tribune_state::cluster_settings::Recovery;
     use uuid::Uuid;
 
     use super::*;

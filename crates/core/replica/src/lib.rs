@@ -16,7 +16,7 @@ pub mod agents;
 mod apply;
 mod bootstrap;
 mod clock;
-pub mod clusters;
+pub mod cluster_identity;
 mod config;
 mod consensus;
 pub mod consul_members;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
 use tribune_state::Outcome;
-use tribune_state::system::{Recovery, ServerRow};
+use tribune_state::cluster_settings::{Recovery, ServerRow};
 use uuid::Uuid;
 
 use crate::apply::lock_delays::LockDelay;

@@ -16,7 +16,7 @@ use tribune_sorted::SortedMap;
 use tribune_state::ids::is_same_datacenter;
 use uuid::Uuid;
 
-use crate::clusters::ClusterTag;
+use crate::cluster_identity::ClusterTag;
 
 /// Several clusters that use the same datacenter name. Servers send this type to client agents in a
 /// binary encoding, so its fields must never change.
@@ -96,7 +96,7 @@ mod tests {
     use tribune_gossip::{Member, NodeDescription, Tags};
 
     use super::*;
-    use crate::clusters::CLUSTER;
+    use crate::cluster_identity::CLUSTER;
 
     const A: &str = "00000000-0000-0000-0000-00000000000a";
     const B: &str = "00000000-0000-0000-0000-00000000000b";

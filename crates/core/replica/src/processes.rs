@@ -194,7 +194,7 @@ impl Processes {
 
 #[cfg(test)]
 mod tests {
-    use tribune_state::system::ServerRow;
+    use tribune_state::cluster_settings::ServerRow;
 
     use super::*;
 

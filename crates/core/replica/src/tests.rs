@@ -8,16 +8,16 @@ use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH,
     SERVER_SERVICE, ServiceRow, serf_health,
 };
-use tribune_state::config_entry::{EntryCommand, EntryRow, EntryTables, kind};
-use tribune_state::connect::CaRoot;
-use tribune_state::kv::{KvCommand, KvQuery, KvSet};
-use tribune_state::level::{LEVEL_FIRST, LEVEL_MAX, Level};
-use tribune_state::prepared_query::{PreparedCommand, PreparedRow};
-use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery};
-use tribune_state::system::{
+use tribune_state::cluster_settings::{
     AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, LeaveReason, Mode, ServerRow,
     SystemCommand,
 };
+use tribune_state::config_entry::{EntryCommand, EntryRow, EntryTables, kind};
+use tribune_state::kv::{KvCommand, KvQuery, KvSet};
+use tribune_state::level::{LEVEL_FIRST, LEVEL_MAX, Level};
+use tribune_state::mesh_ca::CaRoot;
+use tribune_state::prepared_query::{PreparedCommand, PreparedRow};
+use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery};
 use tribune_state::txn::{TxnCommand, TxnOp, Verb};
 use tribune_state::{
     Body, Command, Index, Key, NodeName, Outcome, Permissions, Query, Secret, SessionId, Source,
@@ -25,7 +25,7 @@ use tribune_state::{
 };
 use tribune_storage::{HardState, LogEntry, LogEvent, Obstacle};
 
-use crate::clusters::ClusterTag;
+use crate::cluster_identity::ClusterTag;
 use crate::consul_members::Program;
 use crate::disk_health::DiskHealth;
 use crate::request_types::ClusterError;

@@ -7,19 +7,19 @@
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupCommand, RestoreScope};
+use crate::cluster_settings::SystemCommand;
 use crate::config_entry::EntryCommand;
-use crate::connect::ConnectCommand;
-use crate::copies::CopyCommand;
 use crate::history::HistoryCommand;
 use crate::level::{
     LEVEL_ACL, LEVEL_BACKUP, LEVEL_COPIES, LEVEL_DELETIONS, LEVEL_EXPIRY, LEVEL_FIRST, LEVEL_GATES,
     LEVEL_HISTORY, LEVEL_MESH, LEVEL_OPERATOR, LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY,
     LEVEL_STANDBY, Level, known,
 };
+use crate::mesh_ca::ConnectCommand;
 use crate::outcome::Refusal;
 use crate::prepared_query::PreparedCommand;
 use crate::push::PushCommand;
-use crate::system::SystemCommand;
+use crate::replication::CopyCommand;
 use crate::{acl, catalog, coordinate, kv, session, txn};
 
 /// One write. Variants are only appended, never reordered, because the log stores their numbers.

@@ -11,17 +11,16 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod acl;
-pub mod age;
+pub mod age_clock;
 mod authorship;
 pub mod backup;
 pub mod cache;
 pub mod catalog;
+pub mod cluster_settings;
 pub mod codec;
 pub mod command;
 pub mod config_entry;
-pub mod connect;
 pub mod coordinate;
-pub mod copies;
 pub mod deadlines;
 pub mod entry;
 pub mod event;
@@ -32,18 +31,20 @@ pub mod history;
 pub mod ids;
 pub mod kv;
 pub mod level;
-pub mod listing;
+pub mod mesh_ca;
+pub mod mesh_traffic;
 pub mod outcome;
+pub mod paged_lists;
 pub mod prepared_query;
 pub mod push;
 pub mod query;
+pub mod replication;
 pub mod secret;
 pub mod session;
 pub mod shared_strings;
 pub mod stamp;
 mod store;
 pub mod summary;
-pub mod system;
 mod table;
 #[cfg(test)]
 mod tests;

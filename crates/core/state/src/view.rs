@@ -12,17 +12,17 @@ use tribune_api::listing::HealthCounts;
 use crate::acl::{self, Permissions, Resource, RowFilter};
 use crate::codec::{self, Header, Record};
 use crate::config_entry::{self, gateways};
-use crate::copies::{self, CopyScope, CopyTables, RowFamily, RowId, VersionedRow};
 use crate::feed::{self, FeedJournal};
 use crate::ids::{Index, LogIndex};
 use crate::outcome::Outcome;
 use crate::query::{Answer, Body, Query, ReadIndexes};
+use crate::replication::{self, CopyScope, CopyTables, RowFamily, RowId, VersionedRow};
 use crate::stamp::Origin;
 use crate::store::Tables;
 use crate::watch::Topic;
 use crate::{
-    backup, catalog, connect, coordinate, history, kv, listing, prepared_query, push, session,
-    summary, system, txn,
+    backup, catalog, cluster_settings, coordinate, history, kv, mesh_ca, paged_lists,
+    prepared_query, push, session, summary, txn,
 };
 
 /// The index of an answer that does not support blocking queries.
@@ -124,7 +124,7 @@ impl View {
             ),
             Query::System => (
                 tables.system.index,
-                Body::System(Box::new(system::info(tables))),
+                Body::System(Box::new(cluster_settings::info(tables))),
             ),
             Query::Summary => (
                 NON_BLOCKING_INDEX,
@@ -149,7 +149,8 @@ impl View {
                 )
             }
             Query::List(query) => {
-                let body = listing::answer(tables, query, filter).map_or(too_costly, Body::List);
+                let body =
+                    paged_lists::answer(tables, query, filter).map_or(too_costly, Body::List);
                 (query.source().index(tables), body)
             }
             Query::ListIndex(source) => {
@@ -171,7 +172,7 @@ impl View {
             }
             Query::Entries(query) => config_entry::answer(tables, query, filter),
             Query::Trust => (tables.connect.index, Body::Trust(self.trust())),
-            Query::Copies(query) => copies::answer(self, query, permissions),
+            Query::Copies(query) => replication::answer(self, query, permissions),
             Query::SignOnMethods => (
                 tables.acl.index(),
                 Body::SignOnMethods(tables.acl.sign_on_methods()),
@@ -392,17 +393,17 @@ impl View {
 
     /// Returns a row with its version, in the form in which datacenters replicate it.
     pub fn copied_row(&self, id: &RowId) -> Option<VersionedRow> {
-        copies::find_row(&self.tables, id).map(|row| self.copies().with_version(row))
+        replication::find_row(&self.tables, id).map(|row| self.copies().with_version(row))
     }
 
     pub fn copied_rows<'a>(&'a self, scope: &'a CopyScope) -> impl Iterator<Item = VersionedRow> {
-        copies::find_rows(&self.tables, scope).map(|row| self.copies().with_version(row))
+        replication::find_rows(&self.tables, scope).map(|row| self.copies().with_version(row))
     }
 
     /// Returns the log position of the last command that erased old values from the KV history,
     /// either by a purge or by a limit on how many are kept. A datacenter that has replicated the
     /// keys up to this position has missed no erasure.
-    pub fn last_erasure(&self) -> copies::EpochIndex {
+    pub fn last_erasure(&self) -> replication::EpochIndex {
         self.copies()
             .own_write(RowFamily::Keys, self.copies().erased_at)
     }
@@ -418,27 +419,27 @@ impl View {
 
     /// Returns an index that advances whenever a node, a service or a check changes.
     pub fn catalog_index(&self) -> Index {
-        listing::ListSource::Catalog
+        paged_lists::ListSource::Catalog
             .index(&self.tables)
             .max(self.tables.index_min())
     }
 
     /// Counts the instances of each service by their health. This walks the whole catalog.
     pub fn health_counts(&self) -> BTreeMap<&str, HealthCounts> {
-        listing::health_counts(&self.tables.catalog)
+        paged_lists::health_counts(&self.tables.catalog)
     }
 
     /// Returns the certificate authority's roots and the tables of the mesh.
-    pub fn connect(&self) -> &connect::ConnectTables {
+    pub fn connect(&self) -> &mesh_ca::ConnectTables {
         &self.tables.connect
     }
 
-    pub fn mesh_ca(&self) -> &connect::MeshCa {
+    pub fn mesh_ca(&self) -> &mesh_ca::MeshCa {
         &self.tables.connect.mesh.ca
     }
 
-    pub fn trust(&self) -> connect::Trust {
-        connect::Trust::of(&self.tables.connect)
+    pub fn trust(&self) -> mesh_ca::Trust {
+        mesh_ca::Trust::of(&self.tables.connect)
     }
 
     pub fn entries(&self) -> &config_entry::EntryTables {
@@ -456,12 +457,12 @@ impl View {
 
     /// Returns data about the cluster itself, such as its id, the format version of its log, and
     /// its current time.
-    pub fn system(&self) -> &system::System {
+    pub fn system(&self) -> &cluster_settings::System {
         &self.tables.system
     }
 
     /// Returns the autopilot settings, or `None` in a new cluster that has not stored any yet.
-    pub fn autopilot(&self) -> Option<&system::AutopilotSettings> {
+    pub fn autopilot(&self) -> Option<&cluster_settings::AutopilotSettings> {
         self.tables
             .settings
             .autopilot
@@ -470,37 +471,37 @@ impl View {
     }
 
     /// Returns the feature gates, or `None` until all servers support them.
-    pub fn feature_gates(&self) -> Option<&system::FeatureGates> {
+    pub fn feature_gates(&self) -> Option<&cluster_settings::FeatureGates> {
         self.tables.settings.feature_gates.as_ref()
     }
 
     /// Returns the cluster's mode, which says whether it accepts all writes or only restores from a
     /// backup. Returns `None` if the mode was never set.
-    pub fn mode(&self) -> Option<system::Mode> {
+    pub fn mode(&self) -> Option<cluster_settings::Mode> {
         self.mode_row().map(|row| row.mode)
     }
 
-    pub fn mode_row(&self) -> Option<system::ModeRow> {
+    pub fn mode_row(&self) -> Option<cluster_settings::ModeRow> {
         self.tables.settings.mode
     }
 
     /// Iterates over the servers of the cluster in the order of their Raft ids.
-    pub fn servers(&self) -> impl Iterator<Item = &system::ServerRow> {
+    pub fn servers(&self) -> impl Iterator<Item = &cluster_settings::ServerRow> {
         self.tables.members.servers.values().map(|row| &**row)
     }
 
-    pub fn server(&self, raft_id: u64) -> Option<&system::ServerRow> {
+    pub fn server(&self, raft_id: u64) -> Option<&cluster_settings::ServerRow> {
         self.tables.members.servers.get(&raft_id).map(|row| &**row)
     }
 
     /// Iterates over the servers that have not left the cluster and are not about to leave.
-    pub fn current_servers(&self) -> impl Iterator<Item = &system::ServerRow> {
+    pub fn current_servers(&self) -> impl Iterator<Item = &cluster_settings::ServerRow> {
         self.servers()
             .filter(|row| self.left_server(row.raft_id).is_none())
     }
 
     /// Iterates over the servers that have left the cluster or are about to, ordered by Raft id.
-    pub fn left_servers(&self) -> impl Iterator<Item = &system::LeftServer> {
+    pub fn left_servers(&self) -> impl Iterator<Item = &cluster_settings::LeftServer> {
         self.tables
             .members
             .left_servers
@@ -509,7 +510,7 @@ impl View {
     }
 
     /// Returns the server with this Raft id if it has left the cluster or is about to.
-    pub fn left_server(&self, raft_id: u64) -> Option<&system::LeftServer> {
+    pub fn left_server(&self, raft_id: u64) -> Option<&cluster_settings::LeftServer> {
         self.tables
             .members
             .left_servers

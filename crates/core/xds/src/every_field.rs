@@ -15,7 +15,7 @@ use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::settings::{Findings, ProxyConfig, UpstreamConfig};
 use tribune_mesh_model::stream::Update;
 use tribune_mesh_model::{EntryTables, Registration};
-use tribune_mesh_rules::plan::{self, PlanInputs};
+use tribune_mesh_rules::proxy_plan::{self, PlanInputs};
 use tribune_mesh_rules::{validation, warnings};
 
 use crate::bootstrap::{self, AgentLink, ProxyOptions};
@@ -159,7 +159,7 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
         forbidden: &[],
         agent_memory_bytes: 0,
     };
-    let update = Update::Plan(plan::build(&proxy, plan_inputs).into());
+    let update = Update::Plan(proxy_plan::build(&proxy, plan_inputs).into());
     outcome.for_own_proxy += &update.to_line();
     let is_grpc = false;
     let mut inputs = Inputs::new(is_grpc);
@@ -183,7 +183,7 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     outcome
         .for_envoy
         .extend(resources.map(|resource| resource.version.as_str()));
-    proxy.proxy = plan::with_defaults(&proxy.proxy, entries);
+    proxy.proxy = proxy_plan::with_defaults(&proxy.proxy, entries);
     let link = AgentLink {
         address: "127.0.0.1:8502".into(),
         token: String::new(),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::stream;
 use tokio::time::timeout;
-use tribune_agent_core::client_agent::RequestKind;
+use tribune_agent_core::server_requests::RequestKind;
 use tribune_base::entropy::random_u64;
 use tribune_cluster::export::Export;
 use tribune_cluster::feed::Feeds;
@@ -33,7 +33,7 @@ use tribune_state::acl::{AclCommand, AclKind};
 use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 
 use super::ClientAgent;
-use super::link::{ServerLink, lock};
+use super::server_link::{ServerLink, lock};
 use crate::dns_memory::AgentMemory;
 
 /// How long the agent waits for a server to explain why there is no leader.

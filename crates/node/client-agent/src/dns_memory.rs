@@ -10,10 +10,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::cache::{CachedDnsAnswer, RETRY_TIME};
-use tribune_agent_core::views::TokenId;
+use tribune_agent_core::streamed_views::TokenId;
 use tribune_base::task::boxed;
 use tribune_cluster::{ClusterError, Consistency, Memory, Read, Wait};
-use tribune_state::listing::KnownService;
+use tribune_state::paged_lists::KnownService;
 use tribune_state::{Body, Caller, Index, Query};
 
 use super::reads::Reader;

@@ -17,7 +17,7 @@ use tribune_base::task::{BoxFuture, boxed, join_all};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError};
 use tribune_metrics::Registry;
-use tribune_replica::clusters::OwnCluster;
+use tribune_replica::cluster_identity::OwnCluster;
 pub use tribune_replica::datacenters::{Datacenter, WanServer};
 pub use tribune_replica::name_conflicts::NameConflict;
 use tribune_rpc::PortAccess;

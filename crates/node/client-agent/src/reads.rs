@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tribune_agent_core::cache::{
     ClientRead, ReadInput, ReadMode, ReadStep, Refusal, RememberedAnswer, WaitStep,
 };
-use tribune_agent_core::client_agent::RequestKind;
-use tribune_agent_core::views::Confirmation;
+use tribune_agent_core::server_requests::RequestKind;
+use tribune_agent_core::streamed_views::Confirmation;
 use tribune_base::clock::whole_ms;
 use tribune_base::entropy::random_u64;
 use tribune_cluster::ClusterError::{LeadershipLost, NoLeader};
@@ -30,7 +30,7 @@ use tribune_state::feed::FeedQuery;
 use tribune_state::{Answer, Caller, Query, Source};
 
 use super::keepers::Keepers;
-use super::link::{ReadResult, ReceivedRows, Remote, ServerLink};
+use super::server_link::{ReadResult, ReceivedRows, Remote, ServerLink};
 use super::store::CacheStore;
 
 type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;

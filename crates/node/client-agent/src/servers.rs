@@ -4,7 +4,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, sleep_until};
 use tribune_gossip::{Members, NodeName};
-use tribune_replica::clusters::{OwnCluster, Replacement};
+use tribune_replica::cluster_identity::{OwnCluster, Replacement};
 
 /// The inputs of [`follow_pool`].
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::cache::{
     CacheContext, ClientCache, DnsMemory, PermissionCache, PermissionStep,
 };
-use tribune_agent_core::views::{Found, StreamId, VIEWS_BYTES_MAX, ViewEffect, Views};
+use tribune_agent_core::streamed_views::{Found, StreamId, VIEWS_BYTES_MAX, ViewEffect, Views};
 use tribune_base::clock::wall_ms;
 use tribune_base::task::{boxed, spawn_blocking};
 use tribune_cluster::shared_answer::{CountedAnswer, SharedAnswer};
@@ -29,7 +29,7 @@ use tribune_state::codec::{encode_answer, encode_query, encoded_bytes};
 use tribune_state::feed::FeedTopic;
 use tribune_state::{Answer, Caller, Permissions, Query};
 
-use super::link::{ServerLink, lock};
+use super::server_link::{ServerLink, lock};
 use super::view_stream;
 use crate::cache_file;
 

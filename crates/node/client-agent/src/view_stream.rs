@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tribune_agent_core::views::StreamId;
+use tribune_agent_core::streamed_views::StreamId;
 use tribune_base::entropy::random_u64;
 use tribune_cluster::feed::batch_of;
 use tribune_cluster::{ClusterError, Consistency};
@@ -17,7 +17,7 @@ use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedQuery;
 use tribune_state::{Caller, Query};
 
-use super::link::ReceivedAnswer;
+use super::server_link::ReceivedAnswer;
 use super::store::{CacheStore, StoreState};
 
 /// The pause before a stream restarts, so that one that keeps ending cannot keep a server busy.

@@ -25,7 +25,7 @@ pub use tribune_replica::{
     ElectionCause, HandOver, MemberStatus, REPORT_INTERVAL, Signal, SignalOutcome, relay,
 };
 use tribune_state::acl::{AclSettings, may_ask};
-use tribune_state::listing::KnownService;
+use tribune_state::paged_lists::KnownService;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Caller, Command, Index, Outcome, Permissions, Query, View};
 

@@ -24,10 +24,10 @@ use tribune_replica::datacenters::Datacenter;
 use tribune_replica::name_conflicts::NameConflict;
 use tribune_replica::requests::Consistency;
 use tribune_state::config_entry::EntryKey;
-use tribune_state::connect::{SharedSettings, Trust};
-use tribune_state::copies::{Claim, EpochIndex};
+use tribune_state::mesh_ca::{SharedSettings, Trust};
 use tribune_state::prepared_query::PreparedError;
 use tribune_state::prepared_query::execute::{Dependencies, Execute, Execution};
+use tribune_state::replication::{Claim, EpochIndex};
 use tribune_state::{Index, Key, Secret};
 
 /// A request for work that only a server can do.

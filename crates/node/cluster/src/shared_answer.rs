@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub use tribune_replica::requests::answer_cache::CountedAnswer;
 use tribune_replica::requests::answer_cache::rows_bytes;
 use tribune_state::codec::{encode_answer, encoded_bytes};
-use tribune_state::copies::CopiedRow;
+use tribune_state::replication::CopiedRow;
 use tribune_state::{Answer, Body};
 
 use crate::{ClusterError, Contact};
@@ -308,7 +308,9 @@ impl<T> Deref for Rows<T> {
 #[cfg(test)]
 mod tests {
     use tribune_state::config_entry::EntryRow;
-    use tribune_state::copies::{EpochIndex, RowVersion, SourceChanges, SourceHead, VersionedRow};
+    use tribune_state::replication::{
+        EpochIndex, RowVersion, SourceChanges, SourceHead, VersionedRow,
+    };
     use tribune_state::{Body, Index, LogIndex, Secret};
 
     use super::*;

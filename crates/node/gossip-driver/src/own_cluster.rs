@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use tribune_disk::FileDisk;
-use tribune_replica::clusters::ClusterId;
+use tribune_replica::cluster_identity::ClusterId;
 use tribune_storage::{DiskError, read_file, replace_file};
 
 /// The name of the file with the cluster id. An operator deletes this file to let the agent join a

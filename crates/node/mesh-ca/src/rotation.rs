@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tribune_mesh_ca_rotation::{CertificateFacts, CertificateReader};
 use tribune_pki::CertificateInfo;
 use tribune_state::View;
-use tribune_state::connect::CaRoot;
+use tribune_state::mesh_ca::CaRoot;
 
 use crate::signing;
 

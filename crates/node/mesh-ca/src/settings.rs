@@ -10,7 +10,7 @@ use tribune_api::schema::is_same_field;
 use tribune_mesh_model::settings::RawConfig;
 use tribune_pki::built_in::{self, Lifetimes};
 use tribune_pki::{Authority, PemPair, keys};
-use tribune_state::connect::{CaRoot, SettingValue, SharedSettings};
+use tribune_state::mesh_ca::{CaRoot, SettingValue, SharedSettings};
 
 use crate::CaError;
 

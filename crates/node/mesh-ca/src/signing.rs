@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rcgen::{CertificateParams, KeyPair};
 use tribune_pki::{Authority, LeafSpec, built_in, keys, requested_key};
-use tribune_state::connect::CaRoot;
+use tribune_state::mesh_ca::CaRoot;
 
 use crate::CaError;
 

@@ -18,7 +18,7 @@ use time::OffsetDateTime;
 use tribune_base::entropy::random_u64;
 use tribune_client::tls::chain::{self, Role};
 use tribune_client::tls::{provider, reissue};
-use tribune_state::connect::BACKDATING_S;
+use tribune_state::mesh_ca::BACKDATING_S;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509CertificationRequest};
 

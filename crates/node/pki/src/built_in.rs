@@ -13,7 +13,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, DnsName};
 use serde::{Deserialize, Serialize};
 use tribune_base::entropy::random_u64;
-use tribune_state::connect::CaRoot;
+use tribune_state::mesh_ca::CaRoot;
 use tribune_state::{Caller, Index, Secret};
 use uuid::Uuid;
 

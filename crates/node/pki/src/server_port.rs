@@ -19,7 +19,7 @@ use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tribune_client::tls::chain::{self, Role};
 use tribune_client::tls::readable;
-use tribune_state::connect::CaRoot;
+use tribune_state::mesh_ca::CaRoot;
 
 use super::verifiers::{LaterVerifier, ServerVerifier};
 use super::{CertificateInfo, OwnCertificate, TlsFault};

@@ -13,8 +13,8 @@ use ring::signature::{
 };
 use serde::{Deserialize, Serialize};
 use tribune_state::codec::append;
-use tribune_state::connect::CaRoot;
 use tribune_state::feed::Seal;
+use tribune_state::mesh_ca::CaRoot;
 
 /// Something that a server can sign.
 pub trait Statement: Serialize {

@@ -5,13 +5,13 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-mod access;
 pub mod agent_message;
+mod authentication;
 pub mod dial;
 pub mod frame;
 pub mod stream;
 
-pub use self::access::{
+pub use self::authentication::{
     CERTIFICATES, CLIENT_AGENTS, ConsulConnection, ConsulProtocol, OpenConnection, OtherKey,
     PROTOCOL, PortAccess, ReportedAddresses, Session, consul_node_at,
 };

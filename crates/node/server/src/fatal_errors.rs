@@ -2,7 +2,7 @@
 
 use tribune_replica::Fatal;
 use tribune_replica::boot::BootError;
-use tribune_replica::clusters::ClusterId;
+use tribune_replica::cluster_identity::ClusterId;
 use tribune_storage::{AppendError, SnapshotError};
 
 /// An error that stops a running server, because continuing could lose or corrupt data.

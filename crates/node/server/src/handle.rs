@@ -23,7 +23,7 @@ use tribune_cluster::{
     Cluster as _, ClusterError, ClusterLimits, ClusterStatus, Contact, MemoryUse, Pending, Read,
     Signal, SignalOutcome, Status, Upkeep, Write,
 };
-use tribune_replica::clusters::ClusterTag;
+use tribune_replica::cluster_identity::ClusterTag;
 use tribune_replica::consul_members::{ConsulQuorum, ServingPolicy, needs_current_data};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::{
@@ -33,8 +33,8 @@ use tribune_replica::requests::{
 use tribune_replica::{Input, NO_LEADER, Role};
 use tribune_send_sync::SendSync;
 use tribune_sorted::SortedMap;
+use tribune_state::cluster_settings::{LeaveReason, SystemCommand};
 use tribune_state::stamp::Origin;
-use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source, View};
 
 use super::access;

@@ -10,7 +10,7 @@ use std::path::Path;
 use tribune_disk::{DirLock, FileDisk};
 use tribune_gossip_driver::own_cluster;
 use tribune_gossip_driver::own_cluster::RememberedCluster;
-use tribune_replica::clusters::ClusterId;
+use tribune_replica::cluster_identity::ClusterId;
 use tribune_storage::{Disk as _, DiskError};
 
 use super::data_dir::{DataDirError, LOG_DIR};

@@ -8,10 +8,9 @@ mod access;
 mod backup_export;
 mod calls;
 mod client_agents;
-mod connections;
 mod data_dir;
+mod datacenter_admin;
 mod datacenter_tunnel;
-mod datacenters;
 mod disk_thread;
 mod fatal_errors;
 pub mod federation_driver;
@@ -22,6 +21,8 @@ mod leave_cluster;
 pub mod log_mark;
 pub mod mesh;
 mod metrics;
+mod peer_connections;
+mod prepared_queries;
 pub mod recovery;
 mod replica_driver;
 mod request_routing;
@@ -33,12 +34,12 @@ pub use self::calls::{
     node_accessor, trends_of,
 };
 pub use self::client_agents::accepted::ClientConnections;
-pub use self::connections::RpcConfig;
 pub use self::data_dir::{
     CONSUL_CLIENT_FILES, CONSUL_SERVER_FILES, DataDir, DataDirError, DataDirOptions, DirMonitor,
 };
 pub use self::handle::Server;
 pub use self::identity::{IDENTITY_FILE, Identity, IdentityError};
+pub use self::peer_connections::RpcConfig;
 pub use self::start::{NewCluster, ServerConfig, ServerControl, ServerError, start};
 pub use crate::fatal_errors::ServerFailure;
 pub use crate::leave_cluster::leave_log;

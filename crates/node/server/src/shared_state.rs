@@ -11,7 +11,7 @@ use tribune_base::clock::Clock;
 use tribune_cluster::feed::Feeds;
 use tribune_cluster::login::Authenticator;
 use tribune_cluster::shared_answer::SharedAnswer;
-use tribune_replica::clusters::ClusterTag;
+use tribune_replica::cluster_identity::ClusterTag;
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::answer_cache::AnswerCache;
 use tribune_replica::requests::waiters::Waiters;

@@ -21,11 +21,11 @@ use tribune_base::clock::wall_ms;
 use tribune_client::txn;
 
 use crate::ca::{self, Transport, order};
-use crate::cluster::{Consistency, lock, read_secret, to_json};
 use crate::error::AcmeError;
+use crate::kv_storage::{Consistency, lock, read_secret, to_json};
 use crate::loader;
 use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge, OrderSecret, Versioned};
-use crate::schedule::{
+use crate::renewal_schedule::{
     AttemptContext, EarlyRetry, IssuedCertificate, Ledger, NameRecord, OrderKind,
 };
 use crate::shared::Shared;

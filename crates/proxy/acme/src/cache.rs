@@ -18,7 +18,7 @@ use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
 use tribune_routes::table::is_dns_name;
 
-use crate::cluster::to_json;
+use crate::kv_storage::to_json;
 use crate::records::short_hash;
 use crate::shared::Shared;
 use crate::store::{Certificates, HeldCertificate};

@@ -7,7 +7,7 @@ use tribune_base::clock::now_s;
 use tribune_cert_store::{CertificateStore, FileStatus, is_near_end};
 use tribune_diagnosis::balancers::CertificateTrouble;
 
-use crate::cluster::Cluster;
+use crate::kv_storage::Cluster;
 use crate::loader::FILES_POLL_INTERVAL;
 use crate::reporter::Reporter;
 use crate::status::{report, report_key};

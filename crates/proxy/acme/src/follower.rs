@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 use crate::challenges::Responder;
-use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
+use crate::kv_storage::{Consistency, RETRY_PAUSE, to_json};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 

@@ -19,10 +19,10 @@ use tribune_routes::table::is_dns_name;
 use tribune_sorted::SortedMap;
 
 use crate::ca::order;
-use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::error::AcmeError;
+use crate::kv_storage::{Consistency, RETRY_PAUSE, to_json};
 use crate::records::Versioned;
-use crate::schedule::NameRecord;
+use crate::renewal_schedule::NameRecord;
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 use crate::store::HeldCertificate;
@@ -335,8 +335,8 @@ mod tests {
     use tribune_client::raw::Fetched;
 
     use super::*;
-    use crate::cluster::Cluster;
     use crate::config::Config;
+    use crate::kv_storage::Cluster;
     use crate::store::Store;
 
     #[tokio::test(start_paused = true)]

@@ -16,11 +16,11 @@ use tribune_ordering::CollectOrdered as _;
 
 use crate::attempt;
 use crate::ca::{Transport, renewal_window};
-use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::error::AcmeError;
+use crate::kv_storage::{Consistency, RETRY_PAUSE, to_json};
 use crate::loader::FILES_POLL_INTERVAL;
 use crate::records::Versioned;
-use crate::schedule::{EarlyRetry, NameRecord, Observations, PlanInput, Step, plan};
+use crate::renewal_schedule::{EarlyRetry, NameRecord, Observations, PlanInput, Step, plan};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 

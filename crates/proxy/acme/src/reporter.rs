@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use tribune_base::task::boxed;
 use tribune_diagnosis::balancers::RoutingReport;
 
-use crate::cluster::{Cluster, HeldKey, to_json};
+use crate::kv_storage::{Cluster, HeldKey, to_json};
 use crate::status::held_report;
 
 /// How often a load balancer checks its routes for problems to show in `tribune status`.

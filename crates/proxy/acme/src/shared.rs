@@ -8,11 +8,11 @@ use tokio::sync::{Mutex, watch};
 use tribune_client::txn;
 use tribune_ordering::CollectOrdered as _;
 
-use crate::cluster::{self, Cluster, Consistency, HeldKey, RETRY_PAUSE, to_json};
 use crate::config::Config;
 use crate::error::AcmeError;
+use crate::kv_storage::{self, Cluster, Consistency, HeldKey, RETRY_PAUSE, to_json};
 use crate::records::Versioned;
-use crate::schedule::Ledger;
+use crate::renewal_schedule::Ledger;
 use crate::snapshot::Snapshot;
 use crate::store::Store;
 
@@ -76,7 +76,7 @@ impl Shared {
 
     /// Makes sure that the KV store keeps no old values of `key`, which holds a secret.
     pub async fn require_no_history(&self, key: &str) -> Result<(), AcmeError> {
-        cluster::require_no_history(&self.cluster, &self.config.keys.prefix, key).await
+        kv_storage::require_no_history(&self.cluster, &self.config.keys.prefix, key).await
     }
 
     /// Stops counting a name against the weekly limit on new names, which makes room for another.

@@ -8,7 +8,7 @@ use tribune_api::kv::KvPair;
 use tribune_sorted::SortedMap;
 
 use crate::records::{OpenChallenge, Presence, Versioned};
-use crate::schedule::{Ledger, NameRecord};
+use crate::renewal_schedule::{Ledger, NameRecord};
 
 /// The ACME state that all load balancers share, decoded from the KV keys under `state/` as they
 /// were at one index.

@@ -13,9 +13,9 @@ use tribune_base::clock::wall_ms;
 use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX, TROUBLES_MAX};
 use tribune_ordering::Order as _;
 
-use crate::cluster::{Cluster, HeldKey, to_json};
 use crate::error::AcmeError;
-use crate::schedule::{Observations, next_order};
+use crate::kv_storage::{Cluster, HeldKey, to_json};
+use crate::renewal_schedule::{Observations, next_order};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
@@ -178,7 +178,7 @@ mod tests {
 
     use super::*;
     use crate::records::Versioned;
-    use crate::schedule::{IssuedCertificate, NameRecord};
+    use crate::renewal_schedule::{IssuedCertificate, NameRecord};
 
     #[test]
     fn a_certificate_has_a_problem_only_once_its_renewal_does_not_work() {

@@ -249,7 +249,7 @@ mod tests {
             chain: made.cert.pem(),
             key: made.signing_key.serialize_pem(),
         };
-        let held = HeldCertificate::parse(&crate::cluster::to_json(&secret), "ca").unwrap();
+        let held = HeldCertificate::parse(&crate::kv_storage::to_json(&secret), "ca").unwrap();
         let add =
             || store.change_certificates(&|all| drop(all.insert("a.test".into(), held.clone())));
 
@@ -280,7 +280,7 @@ mod tests {
             chain: made.cert.pem(),
             key: made.signing_key.serialize_pem(),
         };
-        let held = HeldCertificate::parse(&crate::cluster::to_json(&secret), "ca").unwrap();
+        let held = HeldCertificate::parse(&crate::kv_storage::to_json(&secret), "ca").unwrap();
         let store = Store::attach(&Arc::default());
         let names = (0..5000).map(|number| (format!("{number}.test"), held.clone()));
         store.change_certificates(&|all| all.extend(names.clone()));

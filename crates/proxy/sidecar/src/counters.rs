@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tribune_state::connect::{Calls, FailureCause, Latencies, ReceivedCalls, SentCalls};
+use tribune_state::mesh_traffic::{Calls, FailureCause, Latencies, ReceivedCalls, SentCalls};
 
 /// How often the proxy reports new call counts to its agent, in seconds. It is also the period
 /// within which the proxy does not log the same warning twice.

@@ -13,7 +13,7 @@ use tribune_api::time::GoTime;
 use tribune_balancer::proxy::router::{Addresses, HeaderChange};
 use tribune_base::clock::wall_ms;
 use tribune_mesh_model::entry::HeaderEdits;
-use tribune_mesh_rules::request::template::{self, AddressPart, Endpoint, Part, Variable};
+use tribune_mesh_rules::http_matching::template::{self, AddressPart, Endpoint, Part, Variable};
 
 /// A list of changes to headers, in the order in which they are applied.
 #[derive(Clone)]

@@ -23,7 +23,7 @@ use tribune_mesh_model::entry::MeshHttp;
 use tribune_mesh_model::plan::{self, Role, Rule, SourceKind};
 use tribune_mesh_rules::intention::Policy;
 use tribune_sorted::SortedMap;
-use tribune_state::connect::FailureCause;
+use tribune_state::mesh_traffic::FailureCause;
 
 use crate::access_log::AccessLog;
 use crate::backends::Planned;

@@ -15,7 +15,7 @@ use tribune_mesh_rules::intention::Call;
 use tribune_request_log::Recorder;
 use tribune_sorted::SortedMap;
 use tribune_state::acl::is_uuid;
-use tribune_state::connect::{CallReport, ReceivedCalls, SentCalls};
+use tribune_state::mesh_traffic::{CallReport, ReceivedCalls, SentCalls};
 
 use crate::backends::Planned;
 use crate::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCounters};
@@ -417,7 +417,7 @@ mod tests {
                 service,
                 datacenter: String::new(),
             });
-            let cause = tribune_state::connect::FailureCause::NoInstance;
+            let cause = tribune_state::mesh_traffic::FailureCause::NoInstance;
             monitor
                 .sent_counters("web", expected, "dc1")
                 .add_failure(cause);

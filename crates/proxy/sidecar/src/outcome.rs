@@ -16,7 +16,7 @@ use std::time::Duration;
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use tribune_balancer::proxy::Failure;
-use tribune_state::connect::FailureCause;
+use tribune_state::mesh_traffic::FailureCause;
 
 use crate::counters::{Counters, SentCounters};
 

@@ -16,7 +16,7 @@ use tribune_balancer::proxy::{Refusal, random, set_path};
 use tribune_balancer::selection::{by_weight, hash_of};
 use tribune_mesh_model::entry::{HashField, HashPolicy};
 use tribune_mesh_model::plan;
-use tribune_mesh_rules::request::{Request, RequestMatch};
+use tribune_mesh_rules::http_matching::{Request, RequestMatch};
 use tribune_state::filter::FilterError;
 
 use crate::backends::Planned;

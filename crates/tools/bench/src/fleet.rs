@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tribune_client_agent::{ClientAgent, ClientAgentConfig};
 use tribune_metrics::Registry;
 use tribune_pki::PortTls;
-use tribune_replica::clusters::OwnCluster;
+use tribune_replica::cluster_identity::OwnCluster;
 use tribune_rpc::PortAccess;
 use tribune_testkit::WAIT_MAX;
 

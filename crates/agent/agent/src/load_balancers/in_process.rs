@@ -16,13 +16,13 @@ use tribune_http_api::{ApiHandle, Call};
 use tribune_state::acl::AgentTokens;
 use tribune_watch::Fetched;
 
-use crate::watches;
+use crate::configured_watches;
 
 pub struct InProcess(pub Arc<ApiHandle>);
 
 impl AgentApi for InProcess {
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
-        Box::pin(watches::fetch(
+        Box::pin(configured_watches::fetch(
             &self.0,
             self.0.api().security.access.dns_token(),
             target,
@@ -86,5 +86,5 @@ async fn send_with_agent_token(
         caller,
         ..Call::in_process(request.method, query, request.body)
     };
-    Ok(watches::fetched(handle.answer(path, call).await))
+    Ok(configured_watches::fetched(handle.answer(path, call).await))
 }

@@ -23,7 +23,7 @@ use tribune_mesh_model::settings::RawConfig;
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
 use tribune_state::backup::Row;
-use tribune_state::connect::{CaRoot, MeshCa};
+use tribune_state::mesh_ca::{CaRoot, MeshCa};
 use tribune_state::{Index, Secret};
 
 use super::entries::{EntryRequest, TIMES, put_with_times, read_kind};

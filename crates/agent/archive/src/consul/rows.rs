@@ -16,10 +16,10 @@ use tribune_api::health::HealthCheck;
 use tribune_api::operator::AutopilotConfiguration;
 use tribune_api::prepared_query::PreparedQuery;
 use tribune_state::catalog::ServiceRow;
+use tribune_state::cluster_settings::AutopilotRow;
 use tribune_state::coordinate::{Coordinate, CoordinateRow};
 use tribune_state::kv::{KvRow, Lock};
 use tribune_state::session::{Behavior, SessionRow};
-use tribune_state::system::AutopilotRow;
 use tribune_state::{Index, SessionId, Tenancy};
 use uuid::Uuid;
 

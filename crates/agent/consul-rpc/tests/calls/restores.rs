@@ -12,7 +12,7 @@ use tribune_consul_wire::{RpcError, msgpack};
 use tribune_http_api::Call;
 use tribune_state::acl::Details;
 use tribune_state::catalog::CheckRow;
-use tribune_state::copies::{LineageRow, RowFamily};
+use tribune_state::replication::{LineageRow, RowFamily};
 
 use crate::server::TestServer;
 

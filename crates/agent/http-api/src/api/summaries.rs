@@ -13,7 +13,7 @@ use tribune_api::internal as wire;
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{Consistency, Read};
 use tribune_state::Caller;
-use tribune_state::listing::{ListQuery, Listed};
+use tribune_state::paged_lists::{ListQuery, Listed};
 
 use crate::options::Options;
 

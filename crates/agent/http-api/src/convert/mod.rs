@@ -14,8 +14,8 @@ use tribune_api::time::GoTime;
 use tribune_ordering::CollectOrdered as _;
 use tribune_pki::key_id;
 use tribune_state::catalog::{CheckRow, ServiceRow};
-use tribune_state::connect::PublicCaRoot;
 use tribune_state::ids::CheckId;
+use tribune_state::mesh_ca::PublicCaRoot;
 use tribune_state::session::{Behavior, SessionRow};
 
 pub fn session(row: &SessionRow) -> Session {

@@ -15,7 +15,7 @@ use tribune_http_server::Reply;
 use tribune_operations::join::reach;
 use tribune_replica::agents::is_server;
 use tribune_state::catalog::{CatalogCommand, CheckStatus, Deregister, SERF_HEALTH};
-use tribune_state::system::{LeaveReason, SystemInfo};
+use tribune_state::cluster_settings::{LeaveReason, SystemInfo};
 use tribune_state::{Command, Outcome, query};
 
 use crate::operator;

@@ -13,7 +13,7 @@ use tribune_http_server::Reply;
 use tribune_mesh_model::chain::{ApiChain, ChainOverrides};
 use tribune_mesh_model::codec::{self, Decoder};
 use tribune_mesh_model::entry::DecodeError;
-use tribune_mesh_rules::chain::ChainRequest;
+use tribune_mesh_rules::discovery_chain::ChainRequest;
 use tribune_operations::mesh::chain::ChainFacts;
 use tribune_state::config_entry::EntryQuery;
 

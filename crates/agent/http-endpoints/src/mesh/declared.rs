@@ -8,14 +8,14 @@ use tribune_api::service::NodeService;
 use tribune_http_api::HttpError;
 use tribune_http_api::api::answer_memory::AnswerMemory;
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration, WILDCARD, kind};
-use tribune_mesh_rules::chain::with_dependants;
+use tribune_mesh_rules::discovery_chain::with_dependants;
 use tribune_mesh_rules::gateway::wildcard_services;
-use tribune_mesh_rules::plan::{self, PlanInputs};
+use tribune_mesh_rules::proxy_plan::{self, PlanInputs};
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::ServiceName;
 use tribune_state::catalog::{Instance, Neighbourhood, ServiceRow};
-use tribune_state::listing::is_sidecar;
+use tribune_state::paged_lists::is_sidecar;
 
 /// The estimated memory that one pair of a calling and a called service takes while a response is
 /// built. It covers all clones of the pair, but not the two service names.
@@ -95,7 +95,7 @@ impl Declarations<'_> {
         service: Option<&str>,
         memory: &mut AnswerMemory,
     ) -> Result<Declared, HttpError> {
-        // `plan::build` computes a proxy's whole configuration, but only the services that the
+        // `proxy_plan::build` computes a proxy's whole configuration, but only the services that the
         // proxy calls matter here. Inputs that do not affect those get empty values.
         let inputs = PlanInputs {
             entries: self.entries,
@@ -120,10 +120,10 @@ impl Declarations<'_> {
             if repeats_previous {
                 continue;
             }
-            // With port 0, `plan::build` skips the listener for incoming calls. Only outgoing calls
+            // With port 0, `proxy_plan::build` skips the listener for incoming calls. Only outgoing calls
             // matter here.
             let proxy = Registration { port: 0, ..proxy };
-            for callee in plan::callees(&plan::build(&proxy, inputs)) {
+            for callee in proxy_plan::callees(&proxy_plan::build(&proxy, inputs)) {
                 let is_local = callee.datacenter.eq_ignore_ascii_case(self.datacenter);
                 let pair = Pair {
                     destination: callee.service.to_owned(),
@@ -183,7 +183,7 @@ impl Declarations<'_> {
         let is_involved = move |proxy: &Registration| {
             // `related` holds the names of the sidecar's upstream services, and the name of the
             // service that the sidecar belongs to.
-            let related = plan::related_services(&proxy.proxy);
+            let related = proxy_plan::related_services(&proxy.proxy);
             selection.is_none_or(|selection| {
                 related
                     .iter()

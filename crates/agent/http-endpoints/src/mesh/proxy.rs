@@ -20,10 +20,10 @@ use tribune_http_server::Reply;
 use tribune_mesh_control::updater::{self, CurrentToken, ProxyRequest};
 use tribune_mesh_model::stream::{HEARTBEAT_INTERVAL, Report};
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration};
-use tribune_mesh_rules::plan;
+use tribune_mesh_rules::proxy_plan;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::connect::CallReport;
+use tribune_state::mesh_traffic::CallReport;
 use tribune_state::{Caller, Permissions, query};
 
 use super::{DECODE_FAILED, body};
@@ -184,7 +184,7 @@ pub(crate) async fn add_defaults(
         return boxed(std::future::pending());
     }
     let proxy: ConnectProxy = recode(&service.proxy);
-    let mut related_services = plan::related_services(&proxy);
+    let mut related_services = proxy_plan::related_services(&proxy);
     related_services.retain(|name| permissions.allows(Resource::Service.read(name)));
     let entries_query = query::entries(EntryQuery::Related {
         chains: related_services,
@@ -199,7 +199,10 @@ pub(crate) async fn add_defaults(
         return boxed(sleep(DEFAULTS_WAIT_MAX));
     };
     if !entries.is_empty() {
-        service.proxy = recode(&plan::with_defaults(&proxy, &EntryTables::of(&entries)));
+        service.proxy = recode(&proxy_plan::with_defaults(
+            &proxy,
+            &EntryTables::of(&entries),
+        ));
     }
     api.mesh()
         .change(caller, entries_query.query, entries.shared())

@@ -25,15 +25,17 @@ use tribune_mesh_model::traffic::{
     Traffic, TrafficPair, TrafficService, cause_over_tcp,
 };
 use tribune_mesh_model::{EntryTables, WILDCARD};
-use tribune_mesh_rules::chain::speaks_tcp;
+use tribune_mesh_rules::discovery_chain::speaks_tcp;
 use tribune_mesh_rules::intention::{self, Intention, IntentionIndex};
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::{Instance, ServiceRow};
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::connect::{CallHistory, CallSummary, Calls, PairCalls, PairList, PairSelection};
-use tribune_state::listing::is_sidecar;
+use tribune_state::mesh_traffic::{
+    CallHistory, CallSummary, Calls, PairCalls, PairList, PairSelection,
+};
+use tribune_state::paged_lists::is_sidecar;
 use tribune_state::{Caller, ServiceName};
 
 use super::Entries;

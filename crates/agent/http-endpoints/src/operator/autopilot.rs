@@ -20,7 +20,9 @@ use tribune_http_server::Reply;
 use tribune_http_server::body::too_large;
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_state::system::{AutopilotRow, AutopilotSet, AutopilotSettings, SystemCommand};
+use tribune_state::cluster_settings::{
+    AutopilotRow, AutopilotSet, AutopilotSettings, SystemCommand,
+};
 use tribune_state::{Command, Index, Outcome, query};
 
 use super::members;

@@ -18,7 +18,7 @@ use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 use tribune_http_server::body::too_large;
 use tribune_ordering::CollectOrdered as _;
-use tribune_state::system::{FeatureGates, FeatureGatesSet, GateSource, SystemCommand};
+use tribune_state::cluster_settings::{FeatureGates, FeatureGatesSet, GateSource, SystemCommand};
 use tribune_state::{Command, Index, Outcome, query};
 
 /// The limit of a request body, which has one field.

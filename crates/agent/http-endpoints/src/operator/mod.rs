@@ -20,7 +20,7 @@ use tribune_cluster::{ClusterError, ElectionCause, HandOver, MemberStatus, Signa
 use tribune_http_api::{Api, Call, HttpError, lookup, options};
 use tribune_http_server::Reply;
 use tribune_ordering::Order as _;
-use tribune_state::system::{LeaveReason, SystemCommand};
+use tribune_state::cluster_settings::{LeaveReason, SystemCommand};
 use tribune_state::{Command, Outcome};
 
 /// The Raft protocol version that Consul reports, and that clients check.

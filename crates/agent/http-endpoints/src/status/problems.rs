@@ -19,7 +19,7 @@ use tribune_diagnosis::{
 use tribune_http_api::{Api, Call, HttpError, access, options};
 use tribune_http_server::Reply;
 use tribune_state::acl::Denial;
-use tribune_state::listing::{List, ListQuery, Listed, StatusSelection};
+use tribune_state::paged_lists::{List, ListQuery, Listed, StatusSelection};
 use tribune_state::{Caller, query};
 
 /// How long to wait for a diagnosis. This is enough for a client agent to switch away from a server

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tribune_config::rules::HEADER_BYTES_DEFAULT;
+use tribune_config::validation::HEADER_BYTES_DEFAULT;
 use tribune_http_api::Api;
 use tribune_http_server::server::CONNECTIONS_MAX;
 use tribune_http_server::{Listener, Server, ServerLimits};

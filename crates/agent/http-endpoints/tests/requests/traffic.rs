@@ -7,7 +7,7 @@ use serde_json::Value;
 use tribune_cluster::SignalOutcome;
 use tribune_cluster::server_call::{CallOutcome, MeshOutcome};
 use tribune_mesh_model::intention::Verdict;
-use tribune_state::connect::{CallSummary, Failing, FailureCause, PairCalls, PairList};
+use tribune_state::mesh_traffic::{CallSummary, Failing, FailureCause, PairCalls, PairList};
 
 use super::memory::{DEFAULT_CONFIG, api_of, ask};
 use super::scripted::ScriptedCluster;

@@ -42,7 +42,7 @@ impl Default for Echo {
 
 fn default_limits() -> ServerLimits {
     ServerLimits {
-        header_bytes_max: tribune_config::rules::HEADER_BYTES_DEFAULT,
+        header_bytes_max: tribune_config::validation::HEADER_BYTES_DEFAULT,
         connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     }
 }

@@ -29,9 +29,9 @@ use tribune_gossip_driver::keys::PoolKeys;
 use tribune_gossip_driver::known_agents::LAN;
 use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, Stopped, known_agents};
 use tribune_replica::agents::server_address;
-use tribune_replica::clusters::ClusterTag;
+use tribune_replica::cluster_identity::ClusterTag;
 use tribune_replica::disk_health::{DISK, DiskHealth};
-use tribune_replica::{agents, clusters};
+use tribune_replica::{agents, cluster_identity};
 use tribune_send_sync::SendSync;
 use tribune_server::Identity;
 use tribune_sorted::SortedSet;
@@ -119,7 +119,7 @@ impl LanPool {
         let mut own_tags = self_registration::tags(config, identity);
         let cluster = own_cluster::first_tag(config, identity);
         if let Some(value) = cluster.value() {
-            own_tags.insert(clusters::CLUSTER.to_owned(), value);
+            own_tags.insert(cluster_identity::CLUSTER.to_owned(), value);
         }
         // Consul's agents can join only a pool without a gossip label. In such a pool, they must
         // not mistake this agent for one of their servers.
@@ -333,7 +333,7 @@ impl LanPool {
     /// If this agent has left the pool.
     pub async fn describe(&self, cluster: ClusterTag, disk: DiskHealth) -> Result<(), Stopped> {
         self.set_tags([
-            (clusters::CLUSTER, cluster.value().as_deref()),
+            (cluster_identity::CLUSTER, cluster.value().as_deref()),
             (DISK, disk.tag()),
         ])
         .await
@@ -390,7 +390,8 @@ impl LanPool {
         let Some(name) = join_one(gossip, address).await? else {
             return Ok(());
         };
-        let different_clusters = clusters::apart(&self.members.borrow(), [&self.name, &name]);
+        let different_clusters =
+            cluster_identity::apart(&self.members.borrow(), [&self.name, &name]);
         self.record_answer(vec![name.clone()]);
         let Some([own_cluster, other]) = different_clusters else {
             return Ok(());

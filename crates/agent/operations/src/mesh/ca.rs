@@ -12,7 +12,7 @@ use tribune_http_api::{Api, HttpError, convert, lookup};
 use tribune_mesh_model::codec::Opaque;
 use tribune_mesh_model::settings::RawConfig;
 use tribune_pki::built_in::trust_domain_id;
-use tribune_state::connect::{PublicCaRoot, Trust};
+use tribune_state::mesh_ca::{PublicCaRoot, Trust};
 use tribune_state::{Caller, query};
 use uuid::Uuid;
 

@@ -9,7 +9,7 @@ use tribune_mesh_control::ControlError;
 use tribune_mesh_model::chain::ApiChain;
 use tribune_mesh_model::entry::{ManualAddresses, StoredEntries as _};
 use tribune_mesh_model::{EntryRow, EntryTables};
-use tribune_mesh_rules::chain::{self, ChainRequest};
+use tribune_mesh_rules::discovery_chain::{self, ChainRequest};
 use tribune_state::{Caller, query};
 
 /// The inputs for compiling a discovery chain, other than the configuration entries.
@@ -41,8 +41,8 @@ impl ChainFacts {
         request: &ChainRequest<'_>,
     ) -> Result<ApiChain, HttpError> {
         let entries = EntryTables::of(rows);
-        let mut chain =
-            chain::shown(&entries, request, &self.trust_domain).map_err(ControlError::from)?;
+        let mut chain = discovery_chain::shown(&entries, request, &self.trust_domain)
+            .map_err(ControlError::from)?;
         if let Some(address) = self.virtual_address {
             chain.auto_virtual_ips = vec![address.to_string()].into();
             let manual = entries.find_or_empty::<ManualAddresses>(request.service);

@@ -12,7 +12,7 @@ use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_model::{EntryRow, EntryTables, Registration};
-use tribune_mesh_rules::plan::{self, PlanInputs};
+use tribune_mesh_rules::proxy_plan::{self, PlanInputs};
 use tribune_mesh_rules::validation::validate;
 use tribune_mesh_rules::warnings;
 use tribune_sorted::{SortedMap, SortedSet};
@@ -130,7 +130,7 @@ fn warnings_of(registration: &Registration) -> Vec<String> {
         // know that memory here, so pass 0, which selects the lowest maximum.
         agent_memory_bytes: 0,
     };
-    let plan = plan::build(registration, inputs);
+    let plan = proxy_plan::build(registration, inputs);
     plan.warnings_for_envoy().cloned().collect()
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tribune_state::cache::Cache;
 
-use crate::views::Confirmation;
+use crate::streamed_views::Confirmation;
 
 /// The maximum size of the cache in bytes, counting both the answers and the queries that are their
 /// keys.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::views::Confirmation;
+use crate::streamed_views::Confirmation;
 
 /// How long a stale read waits for a server before the agent falls back on cached data.
 pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use tribune_state::feed::FeedTopic;
 use tribune_state::{Answer, Body, Caller, Index, Permissions, Query};
 
 use super::{CacheContext, ClientCache};
-use crate::views::{Found, TokenId};
+use crate::streamed_views::{Found, TokenId};
 
 /// The maximum number of DNS answers that the agent keeps up to date. Each one needs a blocking
 /// query of its own.

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use tribune_ordering::Order;
 use tribune_state::acl::{Denial, RowFilter};
 use tribune_state::feed::{Batch, FeedTopic, ResetCause};
-use tribune_state::listing::{KnownService, known_service};
+use tribune_state::paged_lists::{KnownService, known_service};
 use tribune_state::{Caller, Permissions};
 
 pub use self::answers::{Answers, RememberedAnswer};
@@ -32,7 +32,7 @@ pub use self::context::CacheContext;
 pub use self::memory::{CachedDnsAnswer, DnsMemory, RETRY_TIME};
 pub use self::permissions::{DownPolicy, PermissionCache, PermissionStep};
 pub use self::read::{ClientRead, KeeperAccess, ReadInput, ReadMode, ReadStep, Refusal, WaitStep};
-use crate::views::{Confirmation, Found, TokenId, Views};
+use crate::streamed_views::{Confirmation, Found, TokenId, Views};
 
 /// Everything that a client agent has cached from the servers.
 #[derive(Debug, Default)]

@@ -17,7 +17,7 @@ use tribune_state::feed::{FeedQuery, FeedTopic, Position};
 use tribune_state::{Body, Caller, Index, Permissions, Query, ServiceName};
 
 use super::{CacheContext, ClientCache, RememberedAnswer};
-use crate::views::{Found, SealedRows, TokenId};
+use crate::streamed_views::{Found, SealedRows, TokenId};
 
 /// If the server has been silent for longer than this, it may be gone. The agent then asks it for
 /// missed changes before answering from local data. The age reported with an answer is therefore

@@ -9,7 +9,7 @@ use tribune_state::feed::{Seal, TopicRows};
 use tribune_state::{Answer, Body, Index, LogIndex, Query, Store};
 
 use super::*;
-use crate::views::SealedRows;
+use crate::streamed_views::SealedRows;
 
 const DAY_S: u64 = 24 * 3600;
 const TOKEN_TTL_S: u64 = 30;

@@ -69,7 +69,11 @@ fn a_crash_before_the_first_read_changes_nothing() {
     crash(&mut world);
     world.faults.reads_fail = false;
     assert_passes_for(&mut world, 2000);
-    assert!(!crate::journal::read(&world.file).unwrap().inherits_statuses);
+    assert!(
+        !crate::registration_journal::read(&world.file)
+            .unwrap()
+            .inherits_statuses
+    );
 }
 
 #[test]

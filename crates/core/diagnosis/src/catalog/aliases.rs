@@ -5,7 +5,7 @@ use tribune_api::messages::alias_failing;
 use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::catalog::CheckRow;
-use tribune_state::listing::is_sidecar;
+use tribune_state::paged_lists::is_sidecar;
 
 use super::standing::CatalogHealth;
 use super::{ALIAS, is_critical, is_failing, is_of_passing_check};

@@ -8,7 +8,7 @@ use tribune_mesh_model::stream::{NOTE_HANGS, fails_calls};
 use tribune_ordering::Order;
 use tribune_sorted::SortedMap;
 use tribune_state::catalog::{CheckRow, ServiceRow};
-use tribune_state::listing::is_sidecar;
+use tribune_state::paged_lists::is_sidecar;
 use tribune_state::{NodeName, ServiceName};
 
 use super::standing::CatalogHealth;

@@ -13,7 +13,7 @@ use tribune_mesh_model::stream::NOTE_START;
 use tribune_state::View;
 use tribune_state::acl::Resource;
 use tribune_state::catalog::{CheckRow, CheckStatus};
-use tribune_state::system::Mode;
+use tribune_state::cluster_settings::Mode;
 
 use self::standing::CatalogHealth;
 use crate::facts::Facts;

@@ -8,7 +8,7 @@ use tribune_ordering::CollectOrdered;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::RowFilter;
 use tribune_state::catalog::{CatalogTables, CheckRow, SERF_HEALTH, ServiceRow};
-use tribune_state::listing::is_sidecar;
+use tribune_state::paged_lists::is_sidecar;
 use tribune_state::{NodeName, ServiceName};
 
 use super::{is_critical, is_failing};

@@ -5,8 +5,8 @@ use tribune_diagnosis::facts::{
 };
 use tribune_diagnosis::report::{UncheckedReason, Verdict};
 use tribune_state::backup::{BackupCommand, Schedule};
-use tribune_state::connect::{CaRoot, ConnectCommand};
 use tribune_state::kv::{KvCommand, KvRow, KvSet, Lock};
+use tribune_state::mesh_ca::{CaRoot, ConnectCommand};
 use tribune_state::push::{
     Edit, HeldReport, NodeReport, PushCommand, RolloutPlan, STOPPED_BY_HAND, SyncStatus,
 };

@@ -1,7 +1,7 @@
 //! The problems during and after a move from Consul.
 
 use tribune_state::Command;
-use tribune_state::system::{Mode, ServerRow, SystemCommand};
+use tribune_state::cluster_settings::{Mode, ServerRow, SystemCommand};
 
 use super::World;
 

@@ -24,9 +24,9 @@ use tribune_diagnosis::{
 use tribune_mesh_model::intention;
 use tribune_state::acl::{Access, AclSettings, NamedRules, Resolver, Resource, Rule, TokenRules};
 use tribune_state::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow};
-use tribune_state::connect::FailureCause;
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::SystemCommand;
+use tribune_state::mesh_traffic::FailureCause;
 use tribune_state::{Caller, Command, Entry, LogIndex, Outcome, Permissions, Stamp, Store};
 
 /// 2026-01-01, at midnight.

@@ -3,8 +3,8 @@
 use tribune_api::operator::copies::{Settlement, Side};
 use tribune_federation::settle::{self, SettleError};
 use tribune_federation::token_lookup::{self, Lookup};
-use tribune_state::copies::ConflictKind::{Differs, OnlyHere, OnlyThere, Replaced};
-use tribune_state::copies::{CopyDetail, RowId};
+use tribune_state::replication::ConflictKind::{Differs, OnlyHere, OnlyThere, Replaced};
+use tribune_state::replication::{CopyDetail, RowId};
 use tribune_state::{Refusal, Restore};
 
 use super::*;

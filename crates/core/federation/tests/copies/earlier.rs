@@ -9,9 +9,9 @@ use tribune_federation::rolling_upgrade::plan;
 use tribune_federation::settle::{self, SettleError};
 use tribune_federation::token_lookup::{Lookup, earlier_step};
 use tribune_federation::{CopyError, EarlierRows};
-use tribune_state::copies::{CopiedRow, RowId};
 use tribune_state::kv::{KvRow, Lock};
 use tribune_state::level::LEVEL_MESH;
+use tribune_state::replication::{CopiedRow, RowId};
 use tribune_state::secret::HIDDEN;
 use tribune_state::{Index, Tenancy};
 

@@ -5,7 +5,7 @@ use tribune_federation::route::{EntryRoute, entry_route};
 use tribune_mesh_model::entry::{ServiceIntentions, read_row};
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::write::{EntryWrite, IntentionWrite, plan};
-use tribune_state::copies::ConflictKind::Differs;
+use tribune_state::replication::ConflictKind::Differs;
 
 use super::*;
 

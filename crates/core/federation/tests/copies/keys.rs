@@ -1,9 +1,9 @@
 //! Copies of the keys below `app/`.
 
 use tribune_state::Refusal;
-use tribune_state::copies::ConflictKind::{Differs, OnlyHere};
-use tribune_state::copies::RowId;
 use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits};
+use tribune_state::replication::ConflictKind::{Differs, OnlyHere};
+use tribune_state::replication::RowId;
 
 use super::*;
 

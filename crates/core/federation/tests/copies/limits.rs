@@ -2,8 +2,8 @@
 
 use tribune_mesh_model::kind;
 use tribune_state::config_entry::EntryKey;
-use tribune_state::copies::{CopyCommand, CopyDetail, IntentionId, RowId};
 use tribune_state::history::{HistoryCommand, KeyOrPrefix};
+use tribune_state::replication::{CopyCommand, CopyDetail, IntentionId, RowId};
 
 use super::*;
 

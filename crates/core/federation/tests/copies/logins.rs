@@ -5,9 +5,9 @@ use tribune_federation::logins::{RemainingTokens, remaining_tokens};
 use tribune_federation::settle::SettleError;
 use tribune_federation::{differences, settle};
 use tribune_state::acl::MethodDetails;
-use tribune_state::copies::ConflictKind::{OnlyHere, OnlyThere, Replaced};
-use tribune_state::copies::{DELETED_METHODS_MAX, RowId, method_was_deleted_here};
 use tribune_state::level::LEVEL_ADDRESSES;
+use tribune_state::replication::ConflictKind::{OnlyHere, OnlyThere, Replaced};
+use tribune_state::replication::{DELETED_METHODS_MAX, RowId, method_was_deleted_here};
 use tribune_state::{Refusal, Restore};
 
 use super::*;

@@ -28,12 +28,12 @@ use tribune_state::acl::{
     AclCommand, AclKind, AclRow, AclSettings, AclTables, Details, Grant, TokenDetails,
 };
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::copies::{
-    ConflictKind, CopyQuery, CopyScope, Ownership, RowFamily, SourceChanges,
-};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::{LEVEL_MAX, Level};
-use tribune_state::system::SystemCommand;
+use tribune_state::replication::{
+    ConflictKind, CopyQuery, CopyScope, Ownership, RowFamily, SourceChanges,
+};
 use tribune_state::{
     Body, Command, Entry, LogIndex, Origin, Outcome, Permissions, Query, Stamp, Store, View,
 };

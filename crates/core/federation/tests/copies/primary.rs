@@ -4,9 +4,9 @@ use tribune_federation::{
     OwnershipReconciler, ReconcileStep, newer_claim, ownership_after_config_change,
 };
 use tribune_state::acl::templates::MANAGEMENT_ID;
-use tribune_state::copies::ConflictKind::Replaced;
-use tribune_state::copies::CopyCommand;
-use tribune_state::system::ServerRow;
+use tribune_state::cluster_settings::ServerRow;
+use tribune_state::replication::ConflictKind::Replaced;
+use tribune_state::replication::CopyCommand;
 
 use super::*;
 

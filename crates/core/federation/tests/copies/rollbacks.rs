@@ -4,9 +4,9 @@ use tribune_federation::settle;
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::write::{EntryWrite, plan};
 use tribune_state::Secret;
-use tribune_state::copies::ConflictKind::{Differs, OnlyHere, OnlyThere};
-use tribune_state::copies::{CopyDetail, LEADER_EPOCHS_MAX, RowId, begin_epoch};
 use tribune_state::level::LEVEL_ADDRESSES;
+use tribune_state::replication::ConflictKind::{Differs, OnlyHere, OnlyThere};
+use tribune_state::replication::{CopyDetail, LEADER_EPOCHS_MAX, RowId, begin_epoch};
 
 use super::*;
 

@@ -15,12 +15,12 @@ use tribune_mesh_ca_rotation::{
     CaContext, CertificateFacts, CertificateReader, change_ledger, retirement,
 };
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::connect::{
+use tribune_state::cluster_settings::SystemCommand;
+use tribune_state::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
+use tribune_state::mesh_ca::{
     CaChange, CaRoot, ConnectCommand, LeafKind, LedgerChange, MeshCa, SettingValue, SharedSettings,
     Trust,
 };
-use tribune_state::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Entry, Index, LogIndex, Restore, Secret, Stamp, Store, View};
 
 const YEAR_S: i64 = 365 * 86_400;

@@ -12,7 +12,7 @@ use tribune_mesh_model::plan::Rule;
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::filter::FilterError;
 
-use crate::request::{Request, RequestMatch};
+use crate::http_matching::{Request, RequestMatch};
 
 /// The intentions that protect one service, compiled for enforcement. Each element holds the name
 /// of a calling service (or `*`), and what that caller may do.

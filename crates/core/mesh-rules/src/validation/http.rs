@@ -10,7 +10,7 @@ use tribune_state::filter::FilterError;
 
 use super::error::{InvalidEntry, require};
 use crate::OVER_LIMIT;
-use crate::request::RequestMatch;
+use crate::http_matching::RequestMatch;
 
 const METHODS: [&str; 9] = [
     "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE",

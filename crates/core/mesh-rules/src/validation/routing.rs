@@ -14,7 +14,7 @@ use tribune_state::filter::{Filter, INSTANCE};
 
 use super::error::{InvalidEntry, NO_SAMENESS, require};
 use super::http::{header_edits, route_match};
-use crate::chain::hundredths;
+use crate::discovery_chain::hundredths;
 use crate::or;
 
 /// A subset's name must be a DNS label, which has at most this length.

@@ -7,7 +7,7 @@ use proptest::option;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use tribune_mesh_model::Protocol;
-use tribune_mesh_rules::chain::{
+use tribune_mesh_rules::discovery_chain::{
     Chain, ChainError, ChainRequest, ChainRoute, ChainTarget, compile,
 };
 

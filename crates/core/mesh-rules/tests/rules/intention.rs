@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use tribune_balancer_core::matcher::path;
 use tribune_mesh_model::entry::Action;
 use tribune_mesh_model::{EntryTables, WILDCARD};
+use tribune_mesh_rules::http_matching::Request;
 use tribune_mesh_rules::intention::{Call, CallerRules, Intention, IntentionIndex, Policy};
-use tribune_mesh_rules::request::Request;
 
 use crate::entries::{intentions, with_http};
 

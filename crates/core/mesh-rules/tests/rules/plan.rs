@@ -5,8 +5,8 @@ use tribune_api::service::NodeService;
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::plan::{Plan, Role};
 use tribune_mesh_model::{EntryTables, Protocol};
-use tribune_mesh_rules::chain::PLAN_BYTES_MAX;
-use tribune_mesh_rules::plan::{CallPath, PlanInputs, build, callees, open_to_ipv6};
+use tribune_mesh_rules::discovery_chain::PLAN_BYTES_MAX;
+use tribune_mesh_rules::proxy_plan::{CallPath, PlanInputs, build, callees, open_to_ipv6};
 
 use crate::entries::with_http;
 

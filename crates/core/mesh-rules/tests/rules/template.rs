@@ -1,7 +1,7 @@
 //! Variables in the values of headers.
 
 use proptest::prelude::*;
-use tribune_mesh_rules::request::template::{Part, Variable, for_envoy, parse};
+use tribune_mesh_rules::http_matching::template::{Part, Variable, for_envoy, parse};
 
 #[test]
 fn only_variables_stay_variables_for_envoy() {

@@ -10,9 +10,9 @@ mod upgrade;
 
 use std::time::Duration;
 
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::codec::{CodecError, decode_entry};
 use tribune_state::stamp::Origin;
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Entry, Event, LogIndex, Outcome, Store, View, level};
 use tribune_storage::LogEntry;
 

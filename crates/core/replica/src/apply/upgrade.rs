@@ -54,8 +54,8 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use tribune_state::cluster_settings::{ServerRow, SystemCommand};
     use tribune_state::codec::encode_entry;
-    use tribune_state::system::{ServerRow, SystemCommand};
     use tribune_state::{Command, Stamp};
 
     use super::*;

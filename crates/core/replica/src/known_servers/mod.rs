@@ -476,7 +476,7 @@ fn is_newer_than_state(id: u64, hello: &Hello, view: &View, members: &Members) -
 
 #[cfg(test)]
 mod tests {
-    use tribune_state::system::{ServerRow, SystemCommand};
+    use tribune_state::cluster_settings::{ServerRow, SystemCommand};
     use tribune_state::{Command, Entry, LogIndex, Stamp, Store};
 
     use super::*;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tribune_ordering::Order;
 use tribune_sorted::SortedMap;
 use tribune_state::View;
-use tribune_state::system::ServerRow;
+use tribune_state::cluster_settings::ServerRow;
 
-use crate::clusters::ClusterTag;
+use crate::cluster_identity::ClusterTag;
 use crate::consensus::members::Members;
 use crate::effect::MemberNames;
 use crate::no_leader::NoLeaderCause;
@@ -129,7 +129,7 @@ fn have_names(view: &View, ids: &[u64], names: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tribune_state::system::SystemCommand;
+    use tribune_state::cluster_settings::SystemCommand;
     use tribune_state::{Command, Entry, LogIndex, Stamp, Store};
 
     use super::*;

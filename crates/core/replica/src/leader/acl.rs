@@ -7,8 +7,8 @@ use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::{AclCommand, AclSettings, UsageReport, UsedPermission};
 use tribune_state::cache::Cache;
 use tribune_state::codec::encoded_bytes;
-use tribune_state::copies::CopyScope;
-use tribune_state::{Caller, Command, NodeName, View, age};
+use tribune_state::replication::CopyScope;
+use tribune_state::{Caller, Command, NodeName, View, age_clock};
 
 use super::admission::Admission;
 use crate::clock::Clock;
@@ -61,7 +61,7 @@ impl AclTasks {
             // deleting the token would destroy one that is still valid. So also check the cluster's
             // running time, which is measured separately. A token is deleted only if the cluster
             // has run for the token's whole TTL since creating it.
-            if age::has_removable_tokens(view, clock.wall_ms) {
+            if age_clock::has_removable_tokens(view, clock.wall_ms) {
                 commands.push(AclCommand::RemoveExpired);
             }
         }

@@ -12,11 +12,11 @@ use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::RngCore;
 use tribune_state::acl::{self, AclCommand, Denial, Permissions, Resolver};
 use tribune_state::catalog::CatalogCommand;
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::kv::KvCommand;
 use tribune_state::session::SessionCommand;
-use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
-use tribune_state::{Command, Key, Outcome, Source, Stamp, View, command, copies, level};
+use tribune_state::{Command, Key, Outcome, Source, Stamp, View, command, level, replication};
 
 use crate::apply::Apply;
 use crate::consensus::members::Members;
@@ -251,7 +251,7 @@ impl Admission {
     /// (an epoch). An election can lose writes and reuse their indexes. The id lets other
     /// datacenters tell the lost writes from the new ones.
     pub fn begin_epoch(&mut self, view: &View) -> Option<Command> {
-        copies::begin_epoch(view, self.entropy.next_u64())
+        replication::begin_epoch(view, self.entropy.next_u64())
     }
 
     /// A random (version 4) UUID.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tribune_state::system::SystemCommand;
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::{Command, View};
 
 /// A leader writes a no-op entry after it has been idle for this long.

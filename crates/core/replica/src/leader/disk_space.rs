@@ -4,10 +4,10 @@
 
 use tribune_state::acl::AclCommand;
 use tribune_state::backup::BackupCommand;
-use tribune_state::copies::{CopyCommand, RowChange};
 use tribune_state::history::HistoryCommand;
 use tribune_state::prepared_query::PreparedCommand;
 use tribune_state::push::PushCommand;
+use tribune_state::replication::{CopyCommand, RowChange};
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
 use tribune_state::{Command, Index, View};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use tribune_state::system::LeaveReason;
+use tribune_state::cluster_settings::LeaveReason;
 use tribune_state::{Outcome, Refusal};
 
 use crate::consensus::members::Members;

@@ -32,10 +32,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_state::catalog::Register;
-use tribune_state::connect::ConnectCommand;
+use tribune_state::cluster_settings::{Mode, SystemCommand};
 use tribune_state::level::Level;
+use tribune_state::mesh_ca::ConnectCommand;
 use tribune_state::session::SessionCommand;
-use tribune_state::system::{Mode, SystemCommand};
 use tribune_state::{Command, Event, SessionId, View};
 
 use crate::apply::Apply;

@@ -17,10 +17,10 @@ use tribune_sorted::SortedMap;
 use tribune_state::catalog::{
     CatalogCommand, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH, serf_health,
 };
-use tribune_state::system::ServerRow;
+use tribune_state::cluster_settings::ServerRow;
 use tribune_state::{Command, Event, NodeName, View};
 
-use crate::clusters::ClusterTag;
+use crate::cluster_identity::ClusterTag;
 use crate::consul_members::{ConsulQuorum, Program};
 use crate::disk_health::DiskHealth;
 
@@ -598,12 +598,12 @@ fn deregister(node: &NodeName) -> CatalogCommand {
 
 #[cfg(test)]
 mod tests {
+    use tribune_state::cluster_settings::SystemCommand;
     use tribune_state::session::{SessionCommand, SessionCreate};
-    use tribune_state::system::SystemCommand;
     use tribune_state::{Entry, LogIndex, Stamp, Store};
 
     use super::*;
-    use crate::clusters::ClusterId;
+    use crate::cluster_identity::ClusterId;
 
     /// A leader that writes to a state without a log.
     #[derive(Default)]

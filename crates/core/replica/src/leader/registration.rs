@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use tribune_state::catalog::{CatalogCommand, CheckRow, Deregister, NodeRow, Register};
-use tribune_state::system::{LeaveReason, ServerRow, SystemCommand};
+use tribune_state::cluster_settings::{LeaveReason, ServerRow, SystemCommand};
 use tribune_state::{Command, View};
 
 /// How often the leader checks that its own node and `consul` service are still in the catalog.

@@ -4,7 +4,7 @@
 
 use tribune_state::acl::AclCommand;
 use tribune_state::catalog::CatalogCommand;
-use tribune_state::system::SystemCommand;
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::{Command, Source, View};
 
 /// True if a command is allowed even while the cluster refuses ordinary writes (standby). Such a

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tribune_state::backup::BackupCommand;
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::codec::{decode_entry, encode_entry, encoded_bytes};
 use tribune_state::session::{SessionCommand, at_risk};
 use tribune_state::stamp::Origin;
-use tribune_state::system::SystemCommand;
 use tribune_state::{Caller, Command, Outcome};
 use tribune_storage::LogEntry;
 

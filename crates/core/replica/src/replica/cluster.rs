@@ -7,16 +7,16 @@
 //! means that it stops, drops its data and joins the existing cluster.
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
+use tribune_state::cluster_settings::{GateSource, Mode, SystemCommand};
 use tribune_state::level::LEVEL_STANDBY;
 use tribune_state::prepared_query::PreparedRead;
-use tribune_state::system::{GateSource, Mode, SystemCommand};
 use tribune_state::{Body, Command, NodeName, Permissions, Query, View};
 
 use super::autopilot;
 use super::state::ReplicaState;
 use crate::bootstrap;
 use crate::bootstrap::{ClusterDiscovery, NewCluster, Obstacle, WantedCluster};
-use crate::clusters::{ClusterId, ClusterTag};
+use crate::cluster_identity::{ClusterId, ClusterTag};
 use crate::consensus::NO_LEADER;
 use crate::consensus::members::Members;
 use crate::fatal::Fatal;

@@ -13,9 +13,10 @@ use tribune_state::level::{LEVEL_HISTORY, Level};
 use tribune_state::stamp::Origin;
 use tribune_state::{Outcome, command};
 
+use super::autopilot::{self, members};
 use super::open_requests::client_effect;
 use super::state::ReplicaState;
-use super::{autopilot, members, transfer};
+use super::transfer;
 use crate::effect::{Effect, RemoteQuery};
 use crate::leader::traffic::ClockReading;
 use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
-use tribune_state::age::AgeClock;
+use tribune_state::age_clock::AgeClock;
 use tribune_state::codec::{DataFormat, decode_entry};
 use tribune_state::{Event, Origin, Outcome, View};
 use tribune_storage::{HardState, LogEntry};

@@ -15,7 +15,6 @@ mod early_requests;
 mod leader_work;
 mod leadership;
 mod log;
-mod members;
 mod no_leader;
 mod open_requests;
 mod outbox;
@@ -36,6 +35,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 use tribune_state::View;
 use tribune_storage::{HardState, LogEntry, LogEvent};
 
+use self::autopilot::members;
 use self::leadership::Leadership;
 use self::log::ReplicatedLog;
 use self::open_requests::{OpenRequests, answer_clients};

@@ -3,12 +3,12 @@
 
 use tribune_ordering::Order;
 use tribune_sorted::SortedSet;
-use tribune_state::system::ServerRow;
+use tribune_state::cluster_settings::ServerRow;
 
 use super::autopilot;
 use super::state::ReplicaState;
 use crate::bootstrap::Obstacle;
-use crate::clusters::ClusterTag;
+use crate::cluster_identity::ClusterTag;
 use crate::consensus::NO_LEADER;
 use crate::consensus::members::Members;
 use crate::disk_health::DiskHealth;

@@ -9,10 +9,11 @@
 
 use std::time::Duration;
 
+use super::autopilot::members;
 use super::early_requests::EarlyRequests;
+use super::leader_work;
 use super::log::ReplicatedLog;
 use super::state::ReplicaState;
-use super::{leader_work, members};
 use crate::consensus::NO_LEADER;
 use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Role};

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use tribune_state::cluster_settings::{Mode, ServerRow};
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::{Mode, ServerRow};
 use tribune_state::{Command, Key, NodeName, Restore, Source};
 use uuid::Uuid;
 
 use super::*;
-use crate::clusters::{ClusterId, ClusterTag};
+use crate::cluster_identity::{ClusterId, ClusterTag};
 use crate::consul_members::Program;
 use crate::disk_health::DiskHealth;
 use crate::tests::root;

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use tribune_state::Command;
-use tribune_state::system::SystemCommand;
+use tribune_state::cluster_settings::SystemCommand;
 
 use super::autopilot::{has_disk_space, has_good_disk, is_responsive};
 use super::state::ReplicaState;

@@ -10,14 +10,14 @@
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
 use tribune_state::acl::{Need, Resource, UsageReport};
-use tribune_state::connect::{CallReport, Calls, PairList, PairSelection};
+use tribune_state::cluster_settings::ServerRow;
 use tribune_state::coordinate::CoordinateRow;
 use tribune_state::level::{
     LEVEL_ACL, LEVEL_CALLS, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MESH, LEVEL_RELAY,
     LEVEL_SAFETY, Level,
 };
+use tribune_state::mesh_traffic::{CallReport, Calls, PairList, PairSelection};
 use tribune_state::push::{HeldReport, NodeReport};
-use tribune_state::system::ServerRow;
 use tribune_state::{Key, NodeName, SessionId};
 
 use super::relay::{Relay, RelayedAnswer, RelayedRequest};

@@ -7,11 +7,11 @@ use tribune_state::acl::{Resolver, TokenRules};
 use tribune_state::catalog::{
     Catalog, CatalogCommand, CatalogQuery, NodeRow, Register, ServiceRow,
 };
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::codec::encode_query;
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::level::{LEVEL_ACL, LEVEL_FIRST};
-use tribune_state::system::SystemCommand;
 use tribune_state::{Caller, Command, Entry, Index, LogIndex, Permissions, Query, Stamp, Store};
 
 use super::answer_cache::{ANSWERS_BYTES_MAX, ANSWERS_MAX, AnswerCache, CountedAnswer, answer};

@@ -605,7 +605,7 @@ mod tests {
             0
         );
         world.apply(Command::System(
-            tribune_state::system::SystemCommand::ReapOldest {
+            tribune_state::cluster_settings::SystemCommand::ReapOldest {
                 through: Index(9),
                 most: u32::MAX,
             },

@@ -21,14 +21,14 @@ use crate::catalog::{
     CatalogCommand, CatalogTables, CheckRow, Deregister, NodeRow, Register, SERF_HEALTH,
     ServiceRow, check_id_of, refuse_strange_checks, service_id_of,
 };
+use crate::cluster_settings::SystemCommand;
 use crate::history::HistoryCommand;
 use crate::ids::{NodeName, ServiceId};
 use crate::kv::KvCommand;
 use crate::push::PushCommand;
 use crate::session::SessionCommand;
-use crate::system::SystemCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
-use crate::{Command, Outcome, Refusal, View, copies, prepared_query};
+use crate::{Command, Outcome, Refusal, View, prepared_query, replication};
 
 /// Checks the permissions for a write before it is proposed to Raft. Returns `None` if the write
 /// should be proposed, or its result if it can be answered at once without a Raft log entry.
@@ -48,7 +48,7 @@ pub fn admit(
         // Access control is off, or a server is writing.
         _ if *permissions == Permissions::All => {}
         Command::Kv(command) => kv(permissions, command)?,
-        Command::Copies(command) => copies::admit(permissions, command)?,
+        Command::Copies(command) => replication::admit(permissions, command)?,
         Command::Session(SessionCommand::Create(row)) => {
             permissions.require(Session.write(&row.node))?
         }

@@ -8,7 +8,7 @@ use crate::catalog::Catalog;
 use crate::coordinate::CoordinateQuery;
 use crate::history::HistoryQuery;
 use crate::kv::KvQuery;
-use crate::listing::List;
+use crate::paged_lists::List;
 use crate::push::PushQuery;
 use crate::session::SessionQuery;
 
@@ -61,7 +61,7 @@ pub fn may_ask(
             ],
         },
         Query::Entries(query) => return crate::config_entry::may_ask(permissions, query),
-        Query::Copies(query) => return crate::copies::may_ask(permissions, query),
+        Query::Copies(query) => return crate::replication::may_ask(permissions, query),
         Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => &[],
         Query::Session(SessionQuery::Node(node)) => &[Session.read(node)],
         Query::Session(SessionQuery::List) => &[read_all(Session)],

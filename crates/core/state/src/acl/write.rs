@@ -17,9 +17,9 @@ use super::{
     ANONYMOUS_ID, AclKind, AclRow, AclSettings, AclTables, Caller, Credential, Details, Grant,
     TokenDetails, validate,
 };
-use crate::copies::{CopyScope, RowId, note_deleted_method, queue_revocations};
+use crate::replication::{CopyScope, RowId, note_deleted_method, queue_revocations};
 use crate::store::Writer;
-use crate::{Event, Index, Outcome, Refusal, age};
+use crate::{Event, Index, Outcome, Refusal, age_clock};
 
 /// The maximum number of expired tokens that one log entry removes.
 const EXPIRED_PER_ENTRY_MAX: usize = 4096;
@@ -161,7 +161,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
         }
         AclCommand::BuiltIn(_) => Outcome::Done,
         AclCommand::RemoveExpired => {
-            let expired: Vec<_> = age::removable_tokens(writer.tables)
+            let expired: Vec<_> = age_clock::removable_tokens(writer.tables)
                 .take(EXPIRED_PER_ENTRY_MAX)
                 .cloned()
                 .collect();
@@ -182,7 +182,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
 
 /// Stores a new row. A new token replaces any expired token that has its accessor id or its secret.
 fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteError> {
-    let replaced = age::expired_conflicting_tokens(writer.tables, row);
+    let replaced = age_clock::expired_conflicting_tokens(writer.tables, row);
 
     // Validation must not see the expired tokens that the new one replaces. Remove them from a
     // clone of the ACL tables first, so that the real tables stay unchanged if validation fails.

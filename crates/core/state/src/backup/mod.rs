@@ -27,10 +27,10 @@ pub use self::staged::RestoreProgress;
 use self::staged::StagedRestore;
 pub use self::tables::Schedule;
 pub(crate) use self::tables::{BackupHistory, BackupTables};
-use crate::copies::{self, RowFamily};
 use crate::ids::{Index, Key};
 use crate::outcome::{Outcome, Refusal};
 use crate::push;
+use crate::replication::{self, RowFamily};
 use crate::store::{Tables, Writer};
 
 /// One step of a restore, or an update of the backup schedule. A random `id` identifies each
@@ -123,7 +123,7 @@ fn finish_restore(
             let backup_copies = restored.copies.clone();
             let families = replace_tables(writer, restored, scope, highest_index.max(*saved_at));
             for family in families {
-                copies::restore(writer, &backup_copies, family, *saved_at, id);
+                replication::restore(writer, &backup_copies, family, *saved_at, id);
             }
         }
         RestoreScope::Keys(prefix) => {
@@ -156,7 +156,7 @@ fn replace_tables(
         // those deletions to the other datacenters again, in case they missed one. An intention
         // that was deleted and then recreated must not be deleted again, so take it off the list
         // first.
-        copies::forget_undone_deletions(writer);
+        replication::forget_undone_deletions(writer);
         finish::all(writer, staged, highest_index);
         if let Some(mode) = &mut writer.tables.settings.mode {
             mode.restored_backup = Some(*saved_at);

@@ -11,18 +11,18 @@ use tribune_positional::DeserializePositional;
 use super::error::RowError;
 use crate::acl::{AclKind, AclRow};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow};
+use crate::cluster_settings::{AutopilotRow, FeatureGates};
 use crate::codec::{append, encoded_bytes};
 use crate::config_entry::EntryRow;
-use crate::connect::{CaRoot, MeshCa};
 use crate::coordinate::CoordinateRow;
-use crate::copies::{self, LineageRow, RowFamily};
 use crate::history::HistoryRow;
 use crate::ids::Index;
 use crate::kv::{KvRow, KvTables};
+use crate::mesh_ca::{CaRoot, MeshCa};
 use crate::prepared_query::PreparedRow;
+use crate::replication::{self, LineageRow, RowFamily};
 use crate::session::SessionRow;
 use crate::store::Tables;
-use crate::system::{AutopilotRow, FeatureGates};
 use crate::table::section;
 
 /// The size limit of one encoded row. It is several times what a single log entry can write.
@@ -288,7 +288,7 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         section(entries.into_iter().cloned().map(Row::Entry)),
         section(ca_row),
         section(
-            copies::backup_rows(&tables.copies)
+            replication::backup_rows(&tables.copies)
                 .map(Box::new)
                 .map(Row::Lineage),
         ),

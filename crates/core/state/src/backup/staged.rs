@@ -16,7 +16,7 @@ use crate::kv::KvRow;
 use crate::prepared_query::PreparedRow;
 use crate::store::Tables;
 use crate::table::Table;
-use crate::{config_entry, copies};
+use crate::{config_entry, replication};
 
 /// The blocking-query index that is stored for each node and service loaded from a backup. Clients
 /// never see this value, because after a restore every query reports at least the index of the
@@ -159,7 +159,9 @@ impl StagedRestore {
             }
             Row::Entry(row) => config_entry::load(&mut self.tables, Arc::unwrap_or_clone(row)),
             Row::MeshCa(ca) => Arc::make_mut(&mut self.tables.connect.mesh).ca = *ca,
-            Row::Lineage(row) => copies::load_row(Arc::make_mut(&mut self.tables.copies), *row),
+            Row::Lineage(row) => {
+                replication::load_row(Arc::make_mut(&mut self.tables.copies), *row)
+            }
             Row::Prepared(row) => self.load_prepared(row)?,
             Row::AclBootstrap(index) => self.tables.acl.indexes.bootstrap = index,
             Row::CaRoot(root) => self.tables.connect.roots.push(root),

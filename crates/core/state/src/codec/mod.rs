@@ -18,26 +18,26 @@ use tribune_positional::DeserializePositional;
 pub(crate) use self::value::compile_once;
 pub use self::value::{append, encoded_bytes};
 use crate::acl::{AclIndexes, AclRow, Caller};
-use crate::age::AgeClock;
+use crate::age_clock::AgeClock;
 use crate::backup::{self, BackupHistory, RestoreProgress, Row};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow, TableIndexes};
+use crate::cluster_settings::{
+    AutopilotRow, FeatureGates, LeftServer, ModeRow, ServerRow, System, SystemCommand,
+};
 use crate::command::Command;
 use crate::config_entry::{self, EntryIndexes, EntryRow};
-use crate::connect::{CaLedger, CaRoot, MeshCa};
 use crate::coordinate::CoordinateRow;
-use crate::copies::{self, CopyRecord};
 use crate::history::HistoryRow;
 use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName};
 use crate::kv::{KvRow, Tombstone};
+use crate::mesh_ca::{CaLedger, CaRoot, MeshCa};
 use crate::prepared_query::PreparedRow;
 use crate::push::PushRecord;
 use crate::query::{Answer, Query};
+use crate::replication::{self, CopyRecord};
 use crate::session::{SavedDelay, SessionRow};
 use crate::stamp::Stamp;
 use crate::store::{Members, Tables};
-use crate::system::{
-    AutopilotRow, FeatureGates, LeftServer, ModeRow, ServerRow, System, SystemCommand,
-};
 use crate::table::section;
 use crate::txn::TxnOp;
 use crate::write_results::{Process, WriteResult, WriteResults};
@@ -452,7 +452,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         section(settings.has_acl_copies.then_some(Record::HasAclCopies)),
         section(records_of_mesh(tables)),
         section(
-            copies::records(&tables.copies)
+            replication::records(&tables.copies)
                 .map(Box::new)
                 .map(Record::Copies),
         ),
@@ -545,7 +545,9 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::Entry(row) => config_entry::load(tables, Arc::unwrap_or_clone(row)),
         Record::MeshCa(ca) => Arc::make_mut(&mut tables.connect.mesh).ca = *ca,
         Record::CaLedger(ledger) => Arc::make_mut(&mut tables.connect.mesh).ledger = *ledger,
-        Record::Copies(record) => copies::load_record(Arc::make_mut(&mut tables.copies), *record),
+        Record::Copies(record) => {
+            replication::load_record(Arc::make_mut(&mut tables.copies), *record)
+        }
         Record::Mode(row) => tables.settings.mode = Some(row),
         Record::HasAclCopies => tables.settings.has_acl_copies = true,
         Record::Backup(history) => tables.backup.history = history,

@@ -14,10 +14,10 @@ use std::sync::{Arc, OnceLock};
 
 use super::{Change, FeedTopic, Position, Row};
 use crate::catalog::{CatalogTables, Instance, InstanceKey};
-use crate::connect::Trust;
 use crate::event::Event;
 use crate::ids::{CheckId, Index, NodeName};
 use crate::kv::KeyChanges;
+use crate::mesh_ca::Trust;
 use crate::session::RecentDeletions;
 use crate::store::Tables;
 use crate::table::Queue;

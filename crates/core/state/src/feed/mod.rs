@@ -28,9 +28,9 @@ use crate::acl::{Resource, RowFilter};
 use crate::catalog::{Catalog, CatalogQuery, CheckRow, Instance, NodeRow, STATE_ANY};
 use crate::codec::encoded_bytes;
 use crate::config_entry::{EntryQuery, EntryRow};
-use crate::connect::PublicCaRoot;
 use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvQuery, KvRow};
+use crate::mesh_ca::PublicCaRoot;
 use crate::query::Query;
 
 /// A subscriber's request for the row changes that it has not received yet.

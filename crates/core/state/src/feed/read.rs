@@ -16,7 +16,7 @@ use tribune_ordering::Order;
 use super::position::halves;
 use super::{Batch, Change, FeedQuery, FeedTopic, Position, ResetCause, Row, Scope, TopicIndex};
 use crate::acl::{Permissions, RowFilter};
-use crate::age::AgeClock;
+use crate::age_clock::AgeClock;
 use crate::catalog::CatalogBody;
 use crate::ids::Index;
 use crate::kv::KvBody;

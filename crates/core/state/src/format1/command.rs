@@ -4,14 +4,14 @@ use tribune_positional::DeserializePositional;
 
 use super::catalog::{Check, Service};
 use crate::catalog::{self as current, CatalogCommand, Deregister, NodeRow};
+use crate::cluster_settings::SystemCommand;
 use crate::codec::CodecError;
-use crate::connect::ConnectCommand;
 use crate::coordinate::CoordinateRow;
 use crate::ids::{CheckId, Index, Key, NodeName, SessionId};
 use crate::kv::{KvCommand, KvSet};
 use crate::level::Level;
+use crate::mesh_ca::ConnectCommand;
 use crate::session::{Behavior, SessionCommand, SessionCreate};
-use crate::system::SystemCommand;
 use crate::txn::{KvOp, MissingKv, TxnCommand, TxnOp, Verb};
 
 /// A write command in the oldest log format (version 1), which is only read and converted.

@@ -6,14 +6,14 @@ use tribune_positional::DeserializePositional;
 use super::catalog::{Check, Service};
 use super::command::Create;
 use crate::catalog::{NodeRow, TableIndexes};
+use crate::cluster_settings::System;
 use crate::codec::{self, CodecError, Header, Indexes};
-use crate::connect::CaRoot;
 use crate::coordinate::CoordinateRow;
 use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName, SessionId, Tenancy};
 use crate::kv::{KvRow, Lock, Tombstone};
 use crate::level::Level;
+use crate::mesh_ca::CaRoot;
 use crate::session::SessionRow;
-use crate::system::System;
 
 #[derive(DeserializePositional)]
 enum Record {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use super::group::{ChangeList, Changes, Group, KeyHistory, creation_of, first_change};
 use super::order::Age;
 use super::rows::{Change, HistoryRow, KeyOrPrefix, Limits, PreviousState, Rule};
-use crate::age::RowAges;
+use crate::age_clock::RowAges;
 use crate::authorship::{Authorship, Creation};
 use crate::ids::{Index, Key};
 use crate::kv::{KeyChanges, KvRow, KvTables};

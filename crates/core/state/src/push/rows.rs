@@ -307,7 +307,7 @@ pub(crate) struct Staged {
     pub prefix: Key,
     /// The time at which the servers buffered the most recent of the log entries that make up this
     /// bulk write. Despite the field's name, this is not necessarily wall-clock time. It comes from
-    /// [`crate::system::System::running_ms`], a clock that normally advances only while the cluster
+    /// [`crate::cluster_settings::System::running_ms`], a clock that normally advances only while the cluster
     /// is running.
     pub wall_ms: u64,
     /// The encoded size of `edits`, the key writes and deletions that have been buffered so far.

@@ -9,13 +9,13 @@ use tribune_positional::DeserializePositional;
 
 pub use self::typed::*;
 use crate::config_entry::{EntryQuery, EntryRow};
-use crate::copies::{CopyDetail, CopyQuery, SourceChanges};
 use crate::ids::{Index, LogIndex};
 use crate::prepared_query::{PreparedError, PreparedRead, PreparedRow};
+use crate::replication::{CopyDetail, CopyQuery, SourceChanges};
 use crate::summary::Summary;
 use crate::{
-    acl, backup, catalog, connect, coordinate, feed, history, kv, listing, push, session, system,
-    txn,
+    acl, backup, catalog, cluster_settings, coordinate, feed, history, kv, mesh_ca, paged_lists,
+    push, session, txn,
 };
 
 /// One read of the state. It implements `Ord` so that identical blocking queries can be grouped.
@@ -50,10 +50,10 @@ pub enum Query {
     /// A read of tokens, policies or other ACL objects.
     Acl(acl::AclQuery),
     /// One page of a list of services, instances, nodes, checks or keys.
-    List(Box<listing::ListQuery>),
+    List(Box<paged_lists::ListQuery>),
     /// Only the index at which the data of a `List` query last changed, without any rows. A client
     /// blocks on this query to learn when to request the list again.
-    ListIndex(listing::ListSource),
+    ListIndex(paged_lists::ListSource),
     /// The auth methods that a login page offers.
     SignOnMethods,
     /// A read of the feed, which is the ordered stream of row changes.
@@ -191,19 +191,19 @@ pub enum Body {
     /// A transaction's results or errors.
     Txn(Box<txn::TxnOutcome>),
     /// The certificate authority's roots.
-    ConnectRoots(Vec<std::sync::Arc<connect::PublicCaRoot>>),
+    ConnectRoots(Vec<std::sync::Arc<mesh_ca::PublicCaRoot>>),
     Coordinate(Vec<std::sync::Arc<coordinate::CoordinateRow>>),
     /// The autopilot settings, or `None` in a new cluster that has not stored any yet.
-    Autopilot(Option<system::AutopilotRow>),
+    Autopilot(Option<cluster_settings::AutopilotRow>),
     /// The cluster's id and its servers.
-    System(Box<system::SystemInfo>),
+    System(Box<cluster_settings::SystemInfo>),
     /// Data for an overview page: the number of nodes, instances and keys, and a limited list of
     /// each.
     Summary(Box<Summary>),
     /// The estimated size of a transaction's response, in answer to `Query::TxnBytes`.
     Bytes(usize),
     /// The feature gates, or `None` until all servers support them.
-    FeatureGates(Option<system::FeatureGates>),
+    FeatureGates(Option<cluster_settings::FeatureGates>),
     /// The status of scheduled backups, or `None` if backups are not scheduled.
     BackupSchedule(Option<std::sync::Arc<backup::Schedule>>),
     /// Tokens, policies or other ACL objects.
@@ -212,7 +212,7 @@ pub enum Body {
     /// are disabled on the server.
     Rules(Option<acl::TokenRules>),
     /// A page of a list.
-    List(listing::Listed),
+    List(paged_lists::Listed),
     /// The index at which the data behind a `Query::List` last changed. Clients block on it to
     /// learn when to fetch the list again.
     ListIndex(Index),
@@ -231,7 +231,7 @@ pub enum Body {
     /// Configuration entries.
     Entries(Vec<std::sync::Arc<EntryRow>>),
     /// The CA root certificates that the service mesh trusts.
-    Trust(connect::Trust),
+    Trust(mesh_ca::Trust),
     /// The changes for another datacenter to copy, or `None` until all servers are new enough to
     /// record the origin and version of rows.
     Copies(Option<Box<SourceChanges>>),

@@ -20,22 +20,22 @@ use crate::catalog::{
     Catalog, CatalogBody, CheckRow, Instance, InstanceStatus, Neighbourhood, NodeInfo, NodeRow,
     ServiceRead, ServiceRow,
 };
+use crate::cluster_settings::{AutopilotRow, FeatureGates, SystemInfo};
 use crate::config_entry::{EntryQuery, EntryRow};
-use crate::connect::{PublicCaRoot, Trust};
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
-use crate::copies::{CopyQuery, SourceChanges};
 use crate::history::{
     DryRunRequest, HistoryBody, HistoryQuery, KeyDiff, KeyOrPrefix, Rule, Version,
 };
 use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvBody, KvCommand, KvQuery, KvRow};
-use crate::listing::{ListQuery, ListSource, Listed};
+use crate::mesh_ca::{PublicCaRoot, Trust};
 use crate::outcome::Refusal;
+use crate::paged_lists::{ListQuery, ListSource, Listed};
 use crate::prepared_query::{PreparedError, PreparedRead, PreparedRow};
 use crate::push::{Follower, NodeSteps, OriginProof, PushBody, PushQuery, Rollout};
+use crate::replication::{CopyQuery, SourceChanges};
 use crate::session::{EndCause, SessionDeletion, SessionQuery, SessionRow};
 use crate::summary::Summary;
-use crate::system::{AutopilotRow, FeatureGates, SystemInfo};
 use crate::txn::{TxnOutcome, TxnQuery};
 
 /// A query whose answer has rows of the type `T`.

@@ -16,7 +16,8 @@ use tribune_sorted::SortedSet;
 
 pub use self::tables::Tables;
 pub(crate) use self::tables::{Members, Writer};
-use crate::age::RowAges;
+use crate::age_clock::RowAges;
+use crate::cluster_settings::{Recovery, SystemCommand};
 use crate::codec::{self, CodecError, DataFormat, Record};
 use crate::command::Command;
 use crate::entry::Entry;
@@ -28,12 +29,11 @@ use crate::kv::KeyChanges;
 use crate::level::{self, UnknownLevel};
 use crate::outcome::Outcome;
 use crate::stamp::Origin;
-use crate::system::{Recovery, SystemCommand};
 use crate::txn::Answers;
 use crate::view::View;
 use crate::{
-    acl, backup, catalog, connect, coordinate, copies, feed, format1, history, kv, prepared_query,
-    push, session, system, txn,
+    acl, backup, catalog, cluster_settings, coordinate, feed, format1, history, kv, mesh_ca,
+    prepared_query, push, replication, session, txn,
 };
 
 /// When a cluster is rebuilt after losing most of its servers, its Raft index jumps ahead by this
@@ -296,7 +296,7 @@ impl Store {
             None => run_entry(&mut writer),
         };
 
-        copies::track(&mut writer, &entry.command, &outcome);
+        replication::track(&mut writer, &entry.command, &outcome);
         record_history(&mut writer, &entry.command, authorship);
         let Writer { events, keys, .. } = writer;
         // Record the lock delays that this entry has started. Older versions of Tribune do not keep
@@ -367,7 +367,7 @@ impl Store {
         // have been lost. They notice it by a change of the epoch, a number that identifies a
         // stretch of the log. Use half of the recovery's random id as the new epoch.
         let (_, epoch) = id.as_u64_pair();
-        copies::recover(
+        replication::recover(
             Arc::make_mut(&mut self.tables.copies),
             epoch,
             last_index,
@@ -544,24 +544,24 @@ fn run_command(
     answers: Answers,
     authorship: &mut Authorship,
 ) -> Outcome {
-    if let Some(refusal) = copies::refusal(writer.tables, command) {
+    if let Some(refusal) = replication::refusal(writer.tables, command) {
         return refusal;
     }
     match command {
-        Command::Copies(command) => copies::apply(writer, command),
+        Command::Copies(command) => replication::apply(writer, command),
         Command::History(command) => history::apply(writer, command),
         Command::Push(command) => push::apply(writer, command, authorship),
         Command::Prepared(command) => prepared_query::apply(writer, command),
         Command::Entries(command) => {
             let is_from_this_datacenter = true;
-            copies::write_entries(writer, command, is_from_this_datacenter)
+            replication::write_entries(writer, command, is_from_this_datacenter)
         }
         Command::Kv(command) => kv::apply(writer, command),
         Command::Session(command) => session::apply(writer, command),
         Command::Catalog(command) => catalog::apply(writer, command),
         Command::Txn(command) => Outcome::Txn(Box::new(txn::apply(writer, &command.ops, answers))),
-        Command::Connect(command) => connect::apply(writer, command),
-        Command::System(command) => system::apply(writer, command),
+        Command::Connect(command) => mesh_ca::apply(writer, command),
+        Command::System(command) => cluster_settings::apply(writer, command),
         Command::Acl(command) => acl::apply(writer, command),
         Command::Backup(command) => backup::apply(writer, command),
         Command::Coordinate(command) => coordinate::apply(writer, command),

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::age::AgeClock;
+use crate::age_clock::AgeClock;
 use crate::backup::BackupTables;
-use crate::connect::ConnectTables;
-use crate::copies::{CopyTables, RowId};
+use crate::cluster_settings::{AutopilotRow, FeatureGates, LeftServers, ModeRow, Servers, System};
 use crate::event::Event;
 use crate::ids::{Index, NodeName};
 use crate::kv::KeyChanges;
 use crate::level::{LEVEL_LOCKS, LEVEL_SAFETY};
+use crate::mesh_ca::ConnectTables;
 use crate::prepared_query::PreparedTables;
-use crate::system::{AutopilotRow, FeatureGates, LeftServers, ModeRow, Servers, System};
+use crate::replication::{CopyTables, RowId};
 use crate::write_results::WriteResults;
 use crate::{acl, catalog, coordinate, history, kv, push, session};
 

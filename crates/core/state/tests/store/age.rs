@@ -1,12 +1,12 @@
 //! What a wrong clock does to rows that are removed by age. The store restarts after each entry.
 
 use tribune_state::acl::{AclCommand, AclKind, AclRow, Details, TokenDetails};
-use tribune_state::age::has_removable_tokens;
+use tribune_state::age_clock::has_removable_tokens;
 use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits};
 use tribune_state::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
 use tribune_state::push::{Edit, PushCommand};
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Entry, Index, LogIndex, Outcome, Permissions, Stamp, Store, query};
 
 use crate::support::cluster::set;

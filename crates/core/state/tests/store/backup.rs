@@ -8,10 +8,10 @@ use tribune_state::backup::{BackupCommand, RestoreScope, Row};
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, serf_health,
 };
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::level::{LEVEL_HISTORY, LEVEL_SAFETY};
 use tribune_state::session::{SessionCommand, SessionRow};
-use tribune_state::system::SystemCommand;
 use tribune_state::{
     AppliedEntry, Command, Entry, Event, Index, Key, LogIndex, Outcome, Permissions, Query,
     SessionId, Stamp, Store,

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::config_entry::kind::{self, EntryKey, WILDCARD};
 use tribune_state::config_entry::{EntryCommand, EntryQuery, EntryRow, TOPICS_MAX};
 use tribune_state::level::LEVEL_ADDRESSES;
-use tribune_state::system::SystemCommand;
 use tribune_state::{Body, Command, Event, Index, Permissions, Query, Secret, Store, Topic, View};
 
 use crate::support::{apply, fresh, restored, wakes};

@@ -3,15 +3,15 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use serde::Serialize;
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::codec::{append, decode_answer, encode_answer};
-use tribune_state::copies::begin_epoch;
 use tribune_state::feed::{
     Batch, BatchReuse, Change, FeedQuery, FeedTopic, JOURNAL_BYTES_MAX, Position, ResetCause, Row,
     Scope, TopicRows,
 };
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::SystemCommand;
+use tribune_state::replication::begin_epoch;
 use tribune_state::{Body, Command, Event, Index, LogIndex, Permissions, Query, Store, View};
 
 use crate::support::strategies::{command, queries};

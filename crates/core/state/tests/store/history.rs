@@ -2,10 +2,10 @@
 
 use tribune_state::acl::{self, Access};
 use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits, PreviousState, Version};
 use tribune_state::kv::KvCommand;
 use tribune_state::level::LEVEL_HISTORY;
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Index, Outcome, Query, Refusal, query};
 
 use crate::support::cluster::{Cluster, permissions, set, text};

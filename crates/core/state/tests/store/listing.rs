@@ -8,7 +8,7 @@ use tribune_state::catalog::{
     Catalog, CatalogBody, CatalogCommand, CatalogQuery, CheckRow, NodeRow, Register, ServiceRow,
 };
 use tribune_state::filter::{CHECK, Filter, INSTANCE};
-use tribune_state::listing::{List, ListQuery, Listed, PAGE_BYTES_MAX, StatusSelection};
+use tribune_state::paged_lists::{List, ListQuery, Listed, PAGE_BYTES_MAX, StatusSelection};
 use tribune_state::{Body, Command, Entry, LogIndex, Permissions, Query, Stamp, Store};
 
 use crate::support::apply;

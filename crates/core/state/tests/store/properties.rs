@@ -7,10 +7,10 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use tribune_state::catalog::{Catalog, CatalogBody, CatalogCommand};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::codec::{decode_entry, encode_entry};
 use tribune_state::kv::KvBody;
 use tribune_state::level::{LEVEL_MAX, Level};
-use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
 use tribune_state::{
     Body, Command, Entry, Index, LogIndex, Origin, Outcome, Permissions, Query, RECOVERY_GAP,

@@ -7,12 +7,12 @@ use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 use tribune_state::acl::Access;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::catalog::{CatalogCommand, NodeRow, Register};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::history::{HistoryCommand, KeyOrPrefix};
 use tribune_state::kv::{KvCommand, KvRow, KvSet, Lock};
 use tribune_state::level::{LEVEL_DELETIONS, LEVEL_LOCKS, Level};
 use tribune_state::push::{Edit, PushCommand, RolloutPlan};
 use tribune_state::session::{SessionCommand, SessionCreate};
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Index, Outcome, SessionId, Tenancy, query};
 
 use crate::support::cluster::{Cluster, permissions, text};

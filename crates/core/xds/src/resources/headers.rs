@@ -2,7 +2,7 @@
 //! form. Setting a header becomes a removal followed by an addition.
 
 use tribune_mesh_model::entry::HeaderEdits;
-use tribune_mesh_rules::request::template;
+use tribune_mesh_rules::http_matching::template;
 
 use crate::messages::{HeaderOption, message};
 

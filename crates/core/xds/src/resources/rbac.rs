@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use tribune_mesh_model::condition::{RequestCondition, TextTest};
 use tribune_mesh_model::plan::{Rule, Site};
 use tribune_mesh_model::{WILDCARD, entry};
+use tribune_mesh_rules::http_matching::RequestMatch;
 use tribune_mesh_rules::intention::normal_forms;
-use tribune_mesh_rules::request::RequestMatch;
 
 use super::spellings::{
     double_slash, hidden_dots, hidden_separators, with_each_value, with_other_readings,

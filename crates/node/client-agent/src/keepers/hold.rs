@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tribune_agent_core::views::keepers::holders;
+use tribune_agent_core::streamed_views::keepers::holders;
 use tribune_base::task::boxed;
 use tribune_cluster::{Cluster, Read, Wait};
 use tribune_os::net::tcp::is_client_gone;

@@ -30,7 +30,7 @@ use tribune_state::acl::AgentTokens;
 
 pub(super) use self::ask::Keepers;
 pub(super) use self::hold::Keeper;
-use super::link::Dialer;
+use super::server_link::Dialer;
 use super::store::CacheStore;
 use crate::cache_file;
 use crate::keepers::credentials::KeeperCredentials;

@@ -6,12 +6,12 @@ use tribune_replica::relay::{NodeWork, Relay, RelayedRequest};
 use tribune_state::acl::*;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::catalog::{Catalog, CatalogCommand, Deregister, NodeRow, Register};
-use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
-use tribune_state::listing::{List, ListQuery};
-use tribune_state::session::{SessionCommand, SessionQuery, SessionRow};
-use tribune_state::system::{
+use tribune_state::cluster_settings::{
     AutopilotSet, FeatureGatesSet, GateSource, LeaveReason, SystemCommand,
 };
+use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
+use tribune_state::paged_lists::{List, ListQuery};
+use tribune_state::session::{SessionCommand, SessionQuery, SessionRow};
 use tribune_state::txn::TxnQuery;
 use tribune_state::{Caller, Index, SessionId};
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use tribune_gossip_driver::own_cluster::{self, RememberedCluster};
-use tribune_replica::clusters::ClusterId;
+use tribune_replica::cluster_identity::ClusterId;
 
 #[test]
 fn an_agent_remembers_the_cluster_to_which_it_returns() {

@@ -8,7 +8,7 @@ mod signing;
 use std::time::Duration;
 
 use tribune_pki::{CertificateInfo, built_in};
-use tribune_state::connect::CaRoot;
+use tribune_state::mesh_ca::CaRoot;
 
 const HOUR: Duration = Duration::from_hours(1);
 const CLUSTER: &str = "11111111-2222-3333-4444-555555555555";

@@ -11,7 +11,7 @@ use tribune_mesh_ca::CaSettings;
 use tribune_mesh_ca::signing::authority;
 use tribune_pki::built_in::{self, Lifetimes};
 use tribune_pki::{LeafSpec, RootSpec, keys};
-use tribune_state::connect::CaRoot;
+use tribune_state::mesh_ca::CaRoot;
 
 use super::{CLUSTER, HOUR, OTHER_CLUSTER, assert_outcome, info, root_of};
 

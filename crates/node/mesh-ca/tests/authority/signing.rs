@@ -11,7 +11,7 @@ use tribune_mesh_ca::{CaError, CaSettings};
 use tribune_mesh_ca_rotation::CertificateReader as _;
 use tribune_pki::built_in::{self, Lifetimes};
 use tribune_pki::{LeafSpec, LeafUse, RootSpec};
-use tribune_state::connect::CaRoot;
+use tribune_state::mesh_ca::CaRoot;
 
 use super::{CLUSTER, HOUR, OTHER_CLUSTER, info, root_of};
 

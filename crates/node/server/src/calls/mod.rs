@@ -1,5 +1,5 @@
 //! Carries out each `ServerCall`: a request to a server that is not a plain read or write of the
-//! state, such as running a prepared query or rotating the CA's root. Also signs the certificates
+//! state, such as changing the gossip keys or rotating the CA's root. Also signs the certificates
 //! of client agents.
 //!
 //! New machines can be set up with a shared token that may only add a node. Such a machine's agent
@@ -8,7 +8,6 @@
 
 mod diagnosis;
 mod mode;
-mod prepared_query;
 mod settings;
 mod trends;
 
@@ -35,18 +34,18 @@ use tribune_state::acl::{
     is_uuid,
 };
 use tribune_state::backup::tokens::{NEW_NODE_POLICY, REPORT_EVENT, is_new_node_policy};
-use tribune_state::connect::{CaRoot, ConnectCommand, LeafKind, ROOTS_MAX, Trust};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::level::LEVEL_MESH;
+use tribune_state::mesh_ca::{CaRoot, ConnectCommand, LeafKind, ROOTS_MAX, Trust};
 use tribune_state::{Caller, Command, NodeName, Outcome, Permissions, query};
 
 pub use self::diagnosis::keep_diagnosing;
 pub use self::diagnosis::state::DiagnosisState;
 pub use self::mode::{NEW_LEADER_EVENT, await_current};
 pub use self::settings::{BackupRequest, CallSettings};
-use super::datacenters::{self, LocalServer, links};
+use super::datacenter_admin::{self, LocalServer, links};
 use super::federation_driver::{self, CurrentContext};
-use super::{Server, access, mesh};
+use super::{Server, access, mesh, prepared_queries};
 
 /// Why a server refuses a client agent. Both the server and the agent log the message.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -105,7 +104,7 @@ pub(super) async fn call(
         ServerCall::Execute(..)
         | ServerCall::ExecuteForWatch(..)
         | ServerCall::ExecuteForProxy(_)
-        | ServerCall::ExecuteForDns(..) => prepared_query::call(&local, call, &caller).await,
+        | ServerCall::ExecuteForDns(..) => prepared_queries::call(&local, call, &caller).await,
         // By design, this call needs no token.
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(settings.name_conflicts())),
         ServerCall::Report(prefix) => {
@@ -213,14 +212,14 @@ impl mesh::MeshHost for Server {
     }
 
     fn wan_datacenters(&self) -> WanDatacenters {
-        datacenters::in_wan_pool(&local_server(self))
+        datacenter_admin::in_wan_pool(&local_server(self))
     }
 
     fn context(&self) -> CurrentContext {
         CurrentContext::of(self)
     }
 
-    fn is_own(&self, id: &tribune_state::copies::RowId) -> bool {
+    fn is_own(&self, id: &tribune_state::replication::RowId) -> bool {
         federation_driver::state(self).is_own(&self.view(), id)
     }
 
@@ -266,7 +265,7 @@ async fn remove_datacenter(
     name: &str,
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
-    if let Err(error) = datacenters::remove(&local_server(server), name).await {
+    if let Err(error) = datacenter_admin::remove(&local_server(server), name).await {
         return Ok(CallOutcome::Failed(error.to_string()));
     }
     mesh::ledger::forget(server, name, caller).await?;

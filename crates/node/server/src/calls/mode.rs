@@ -22,11 +22,11 @@ use tribune_cluster::{
 use tribune_gossip::{Member, MemberStatus, Members};
 use tribune_gossip_driver::PoolHandle;
 use tribune_replica::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL, TRIBUNE_ROLE, server_address};
-use tribune_replica::clusters::ClusterTag;
+use tribune_replica::cluster_identity::ClusterTag;
 use tribune_replica::consul_members::{ConsulServer, PoolCensus, ServingPolicy, awaits_data};
 use tribune_state::acl::Resource;
+use tribune_state::cluster_settings::{Mode, SystemCommand};
 use tribune_state::level::LEVEL_STANDBY;
-use tribune_state::system::{Mode, SystemCommand};
 use tribune_state::{Caller, Command, Outcome, query};
 
 use crate::{Server, access};

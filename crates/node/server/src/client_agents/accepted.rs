@@ -18,7 +18,7 @@ use tribune_state::ids::is_same_datacenter;
 
 use super::{AGENTS_MAX, AgentsMemory, serve_agent};
 use crate::calls::AgentRefusal;
-use crate::connections::{ClientConnection, FirstMessage};
+use crate::peer_connections::{ClientConnection, FirstMessage};
 use crate::{Server, calls, datacenter_tunnel};
 
 /// The maximum number of agents from other datacenters that one server serves. The rest of its

@@ -31,8 +31,8 @@ use tribune_federation::{CopyError, ServerContext};
 use tribune_metrics::Registry;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::acl::Denial;
-use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::level::LEVEL_DELETIONS;
+use tribune_state::replication::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::{Command, Outcome, View};
 
 pub(crate) use self::reconcile::known_datacenters;

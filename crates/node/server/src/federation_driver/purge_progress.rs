@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_agent_core::server_requests::DIAL_LONGEST;
 use tribune_api::operator::copies::Unreached;
 use tribune_base::task::join_all;
 use tribune_cluster::server_call::{CallOutcome, CopyCall, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};
-use tribune_state::copies::{CopyScope, EpochIndex, RowId};
+use tribune_state::replication::{CopyScope, EpochIndex, RowId};
 use tribune_state::{Caller, Key};
 
 use super::{COPY_WAIT_MAX, CurrentContext, link, reconcile, state, wait_briefly_while};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_agent_core::server_requests::DIAL_LONGEST;
 use tribune_base::task::{boxed, join_all};
 use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};
@@ -24,7 +24,7 @@ use tribune_gossip::{Member, MemberStatus, NodeName};
 use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents::{BAD_TOKEN, PROMOTION};
 use tribune_state::Caller;
-use tribune_state::copies::CopyScope;
+use tribune_state::replication::CopyScope;
 
 use super::{Announcement, CurrentContext, POLL_INTERVAL, follow, link, lock, state, store};
 use crate::Server;

@@ -10,7 +10,7 @@ use tribune_cluster::{Cluster, ClusterError, Read, Wait};
 use tribune_federation::{CopyError, EarlierRows};
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclQuery};
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::copies::{CopiedRow, CopyScope};
+use tribune_state::replication::{CopiedRow, CopyScope};
 use tribune_state::{Caller, Index, Key, query};
 
 use super::source_error;

@@ -12,14 +12,14 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use tokio::time::timeout;
-use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_agent_core::server_requests::DIAL_LONGEST;
 use tribune_api::operator::copies::{Differences, Settlement, Side};
 use tribune_base::task::join_all;
 use tribune_cluster::{Cluster as _, ClusterError, Write, WriteNote};
 use tribune_federation::settle::{self, SettleError};
 use tribune_federation::{CopyError, differences};
 use tribune_state::acl::Denial;
-use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId, SourceHead};
+use tribune_state::replication::{CopyDetail, CopyQuery, CopyScope, RowId, SourceHead};
 use tribune_state::{Caller, Command, Outcome, Permissions, Refusal, Source};
 
 use super::reconcile::{self, ATTEMPTS_MAX};

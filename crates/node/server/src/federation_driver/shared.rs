@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::{Notify, Semaphore, watch};
 use tribune_federation::{CopyError, CopyStatus, OwnershipReconciler, Settings};
 use tribune_state::View;
-use tribune_state::copies::{CopyScope, RowId};
+use tribune_state::replication::{CopyScope, RowId};
 
 /// The maximum number of unknown tokens that are looked up in the primary at once. Requests with
 /// further unknown tokens are refused.

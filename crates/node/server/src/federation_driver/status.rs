@@ -21,7 +21,7 @@ use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_replica::agents::{PRIMARY, has_acl};
 use tribune_state::Permissions;
 use tribune_state::acl::Resource;
-use tribune_state::copies::CopyScope;
+use tribune_state::replication::CopyScope;
 
 use super::{CurrentContext, lock, reconcile, state};
 use crate::Server;

@@ -9,7 +9,7 @@ use tribune_cluster::{Cluster, ClusterError, Read};
 use tribune_federation::token_lookup::{self, Lookup};
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::acl::{AclKind, AclQuery};
-use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope};
+use tribune_state::replication::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::{Caller, Query, Source, query};
 
 use super::{COPY_WAIT_MAX, CurrentContext, REQUEST_POLL_INTERVAL, follow, link, state, store};

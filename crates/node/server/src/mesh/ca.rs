@@ -27,8 +27,8 @@ use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_rules::gateway;
 use tribune_pki::built_in::Lifetimes;
 use tribune_pki::{LeafSpec, LeafUse};
-use tribune_state::connect::{CaChange, CaRoot, ConnectCommand, LeafKind, MeshCa, ROOTS_MAX};
 use tribune_state::level::LEVEL_COPIES;
+use tribune_state::mesh_ca::{CaChange, CaRoot, ConnectCommand, LeafKind, MeshCa, ROOTS_MAX};
 use tribune_state::{Command, Secret, View};
 
 use super::{MeshError, MeshHost, ledger, newest_view, promotion, propose};

@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_agent_core::server_requests::DIAL_LONGEST;
 use tribune_base::task::join_all;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, PendingResult, Read, Write};
 use tribune_mesh_ca_rotation::datacenters::{self, PrimaryReport, Reports, RootReport};
 use tribune_mesh_ca_rotation::{change_ledger, holds};
 use tribune_ordering::CollectOrdered as _;
-use tribune_state::connect::{LeafKind, LedgerChange};
+use tribune_state::mesh_ca::{LeafKind, LedgerChange};
 use tribune_state::{Caller, Command, View, query};
 
 use super::{MeshError, MeshHost, ask_datacenter, ca, promotion};

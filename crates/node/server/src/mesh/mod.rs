@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_agent_core::server_requests::DIAL_LONGEST;
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
@@ -31,7 +31,7 @@ use tribune_mesh_rules::gateway;
 use tribune_mesh_rules::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::{Denial, Resource};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
-use tribune_state::copies::RowId;
+use tribune_state::replication::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
 
 pub use self::state::{MeshSettings, MeshState};

@@ -16,7 +16,7 @@ use tribune_mesh_ca::{CaSettings, rotation, signing};
 use tribune_mesh_ca_rotation::change_ledger;
 use tribune_mesh_ca_rotation::promotion::{self, Handover};
 use tribune_mesh_model::settings::RawConfig;
-use tribune_state::connect::{
+use tribune_state::mesh_ca::{
     CaChange, ConnectCommand, LedgerChange, MeshCa, SharedSettings, Trust,
 };
 use tribune_state::{Caller, Command, Secret, View};

@@ -16,9 +16,9 @@ use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, Read, Wait};
 use tribune_mesh_ca::{rotation, signing};
 use tribune_mesh_ca_rotation::chains;
-use tribune_state::connect::{MeshCa, Trust};
-use tribune_state::copies::CopyScope;
 use tribune_state::level::LEVEL_MESH;
+use tribune_state::mesh_ca::{MeshCa, Trust};
+use tribune_state::replication::CopyScope;
 use tribune_state::{Caller, Index, Query, View, query};
 
 use super::{MeshError, MeshHost, ask_primary, ca, ledger};

@@ -25,14 +25,14 @@ use tribune_replica::{
     ConfirmedRead, Effect, HandOver, INPUTS_PER_STEP_MAX, Input, MemberNames, Notice, Proposal,
     Replica, RequestId, SignalOutcome, SnapshotOrder, StateUpdate, boot, requests,
 };
-use tribune_state::system::Mode;
+use tribune_state::cluster_settings::Mode;
 use tribune_state::{Event, Outcome, View};
 use tribune_storage::{Batch, Disk, LogEvent, LogJob};
 
 use super::disk_thread::DiskJob;
-use crate::connections::{Connections, FetchError, FetchedSnapshot, RemoteSnapshot};
 use crate::fatal_errors::ServerFailure;
 use crate::job_queue::{JobQueue, JobSender, ReplicaJob, Responder};
+use crate::peer_connections::{Connections, FetchError, FetchedSnapshot, RemoteSnapshot};
 use crate::replica_driver::meter::Meter;
 use crate::replica_driver::turns::TurnRunner;
 use crate::shared_state::Shared;

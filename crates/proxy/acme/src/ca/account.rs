@@ -12,8 +12,8 @@ use tokio::time::sleep;
 use tribune_client::txn;
 
 use super::Transport;
-use crate::cluster::{Consistency, lock, read_secret, to_json};
 use crate::error::AcmeError;
+use crate::kv_storage::{Consistency, lock, read_secret, to_json};
 use crate::records::{AccountSecret, Versioned};
 use crate::shared::Shared;
 

@@ -18,7 +18,7 @@ use super::Transport;
 use super::transport::detail;
 use crate::error::AcmeError;
 use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge};
-use crate::schedule::IssuedCertificate;
+use crate::renewal_schedule::IssuedCertificate;
 use crate::store::Certificate;
 
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(200);

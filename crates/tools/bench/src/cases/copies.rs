@@ -9,9 +9,9 @@ use tribune_federation::{
     FollowInput, FollowStep, Follower, OwnershipReconciler, ReconcileStep, ServerContext, Settings,
 };
 use tribune_state::acl::{AclCommand, AclKind, AclRow, Details, TokenDetails};
-use tribune_state::copies::{CopyCommand, CopyScope, Ownership, OwnershipUpdate};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::SystemCommand;
+use tribune_state::replication::{CopyCommand, CopyScope, Ownership, OwnershipUpdate};
 use tribune_state::{Body, Command, Entry, LogIndex, Permissions, Query, Stamp, Store, View};
 
 use crate::Options;

@@ -3,11 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest};
+use tribune_agent_core::server_requests::{ConnectionId, RequestKind, SentRequest};
 use tribune_federation::FederationStatus;
 use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::acl::Denial;
-use tribune_state::copies::{Claim, CopyQuery, SourceChanges};
+use tribune_state::replication::{Claim, CopyQuery, SourceChanges};
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Index, Outcome, Refusal, Topic};
 

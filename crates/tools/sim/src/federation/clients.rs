@@ -11,8 +11,8 @@ use tribune_federation::token_lookup::{self, Lookup};
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::write::{EntryWrite, IntentionWrite, plan};
 use tribune_state::acl::{AclCommand, AclKind, AclRow};
-use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId};
 use tribune_state::kv::{KvCommand, KvSet};
+use tribune_state::replication::{CopyDetail, CopyQuery, CopyScope, RowId};
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Key, Outcome, Permissions, Refusal};
 

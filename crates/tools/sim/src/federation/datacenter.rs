@@ -5,7 +5,7 @@ use std::time::Duration;
 use tribune_federation::{Follower, OwnershipReconciler, ServerContext, Settings};
 use tribune_sorted::SortedMap;
 use tribune_state::acl::{AclSettings, Denial, Resolver};
-use tribune_state::copies::CopyScope;
+use tribune_state::replication::CopyScope;
 use tribune_state::stamp::Origin;
 use tribune_state::{
     AppliedEntry, Caller, Command, Entry, LogIndex, Permissions, Restore, Stamp, Store, View,

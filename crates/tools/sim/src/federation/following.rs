@@ -5,7 +5,7 @@ use std::time::Duration;
 use tribune_federation::logins::REVOCATION_WAIT_MAX;
 use tribune_federation::{CopyError, FollowInput, FollowStep, Follower};
 use tribune_state::Command;
-use tribune_state::copies::CopyScope;
+use tribune_state::replication::CopyScope;
 
 use super::calls::{Call, Reply, Write};
 use super::datacenter::{Process, RunningFollower, Wait, place_of};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::{AclCommand, AclKind};
-use tribune_state::copies::{CopyCommand, RowChange, RowFamily, RowId};
+use tribune_state::replication::{CopyCommand, RowChange, RowFamily, RowId};
 use tribune_state::{Command, Event, View};
 
 use super::datacenter::NAMES;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tribune_ordering::CollectOrdered;
 use tribune_state::acl::{AclCommand, AclKind, AclRow, Details, MethodDetails};
-use tribune_state::copies::{CopyScope, RowId};
+use tribune_state::replication::{CopyScope, RowId};
 use tribune_state::{Command, Outcome};
 
 use super::datacenter::{NAMES, place_of};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tribune_state::Command;
 use tribune_state::acl::{AclCommand, AclKind};
-use tribune_state::copies::LEADER_EPOCHS_MAX;
+use tribune_state::replication::LEADER_EPOCHS_MAX;
 
 use super::calls::Write;
 use super::datacenter::{NAMES, place_of};

@@ -11,9 +11,9 @@ use tribune_ordering::CollectOrdered;
 use tribune_state::acl::{AclCommand, AclSettings, AclTables};
 use tribune_state::backup::tokens::{TokenUse, fingerprint, keep_needed};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
-use tribune_state::copies::{CopyScope, RowId};
+use tribune_state::cluster_settings::{ServerRow, SystemCommand};
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::{ServerRow, SystemCommand};
+use tribune_state::replication::{CopyScope, RowId};
 use tribune_state::{Command, Outcome, Permissions, Store};
 use uuid::Uuid;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tribune_sorted::SortedMap;
 use tribune_state::View;
-use tribune_state::copies::{Claim, CopyScope, RowId};
+use tribune_state::replication::{Claim, CopyScope, RowId};
 
 use super::rows::Cell;
 

@@ -2,7 +2,7 @@
 
 use tribune_api::operator::copies::Promotion;
 use tribune_federation::{Peer, promotion};
-use tribune_state::copies::{Claim, CopyScope};
+use tribune_state::replication::{Claim, CopyScope};
 use tribune_state::{Outcome, Permissions};
 
 use super::calls::{Call, Reply};

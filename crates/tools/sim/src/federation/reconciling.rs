@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_agent_core::server_requests::DIAL_LONGEST;
 use tribune_federation::{
     NoStatus, OwnershipReconciler, Peer, ReconcileStep, ServerContext, promotion,
 };
-use tribune_state::copies::CopyScope;
+use tribune_state::replication::CopyScope;
 
 use super::calls::{Call, Reply};
 use super::datacenter::{NAMES, Process, place_of};

@@ -10,7 +10,7 @@ use tribune_mesh_rules::write::{EntryWrite, IntentionWrite};
 use tribune_sorted::SortedMap;
 use tribune_state::acl::templates::REPLICATION;
 use tribune_state::acl::{AclKind, AclRow, Details, Grant, PolicyDetails, TokenDetails};
-use tribune_state::copies::{CopiedRow, CopyCommand, PartEnd, RowChange, RowId};
+use tribune_state::replication::{CopiedRow, CopyCommand, PartEnd, RowChange, RowId};
 use tribune_state::{Caller, Command, Secret};
 use uuid::Uuid;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_agent_core::server_requests::DIAL_LONGEST;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::AclKind;
-use tribune_state::copies::{Claim, CopyScope, RowFamily, RowId};
+use tribune_state::replication::{Claim, CopyScope, RowFamily, RowId};
 
 use super::datacenter::{NAMES, place_of};
 use super::ledger::Cause;

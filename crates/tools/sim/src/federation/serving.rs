@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tribune_federation::{FederationStatus, promotion};
 use tribune_state::acl::may_ask;
-use tribune_state::copies::CopyDetail;
 use tribune_state::kv::KvCommand;
+use tribune_state::replication::CopyDetail;
 use tribune_state::{Body, Command, Event, Outcome, Query, Topic, watch};
 
 use super::calls::{Call, ParkedRead, Reply, Sender};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tribune_federation::ServerContext;
-use tribune_state::copies::begin_epoch;
+use tribune_state::replication::begin_epoch;
 use tribune_state::stamp::Origin;
 use tribune_state::{Command, Event, LogIndex, Outcome};
 

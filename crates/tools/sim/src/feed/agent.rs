@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tribune_agent_core::cache::{
     CacheContext, ClientCache, DownPolicy, PermissionCache, PermissionStep,
 };
-use tribune_agent_core::views::keepers::holders;
-use tribune_agent_core::views::{Confirmation, Found, StreamId, Views};
+use tribune_agent_core::streamed_views::keepers::holders;
+use tribune_agent_core::streamed_views::{Confirmation, Found, StreamId, Views};
 use tribune_sorted::SortedMap;
 use tribune_state::feed::{FeedTopic, Scope};
 use tribune_state::{Caller, Index, Permissions, ServiceName};

@@ -6,9 +6,9 @@ use tribune_state::acl::{
     Resource, Rule, TokenDetails,
 };
 use tribune_state::catalog::{CatalogCommand, CheckRow, Deregister, NodeRow, Register, ServiceRow};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::feed::FeedTopic;
 use tribune_state::kv::{KvCommand, KvSet};
-use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
 use tribune_state::{Caller, Command, Entry, Index, LogIndex, Permissions, Stamp, Store, View};
 

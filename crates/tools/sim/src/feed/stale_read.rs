@@ -8,7 +8,7 @@ use tribune_agent_core::cache::{
     CachedDnsAnswer, ClientRead, DnsMemory, DownPolicy, KeeperAccess, ReadInput, ReadMode,
     ReadStep, RememberedAnswer,
 };
-use tribune_agent_core::views::{Found, SealedRows};
+use tribune_agent_core::streamed_views::{Found, SealedRows};
 use tribune_state::acl::may_ask;
 use tribune_state::codec::{decode_answer, encode_answer, encode_query};
 use tribune_state::feed::FeedTopic;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tribune_agent_core::cache::DownPolicy::{Allow, AsyncCache, Deny, ExtendCache};
-use tribune_agent_core::views::keepers::holders;
-use tribune_agent_core::views::{Confirmation, StreamId, ViewEffect};
+use tribune_agent_core::streamed_views::keepers::holders;
+use tribune_agent_core::streamed_views::{Confirmation, StreamId, ViewEffect};
 use tribune_sorted::SortedMap;
 use tribune_state::feed::{FeedQuery, FeedTopic};
 use tribune_state::{Caller, ServiceName, Store};

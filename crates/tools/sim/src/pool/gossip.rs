@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_gossip::{Effect, ExchangeId, Input, JoinId, Tags};
-use tribune_replica::clusters::CLUSTER;
+use tribune_replica::cluster_identity::CLUSTER;
 use tribune_replica::{Input as ReplicaInput, agents};
 
 use crate::gossip_node;

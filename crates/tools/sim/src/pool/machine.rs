@@ -1,6 +1,6 @@
 //! A machine: what outlives its process.
 
-use tribune_replica::clusters::{ClusterTag, OwnCluster, Replacement};
+use tribune_replica::cluster_identity::{ClusterTag, OwnCluster, Replacement};
 use tribune_storage::crash_disk::CrashDisk;
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tribune_replica::clusters::Replacement;
+use tribune_replica::cluster_identity::Replacement;
 use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_replica::{
     Effect, Fatal, Hello, Input, Proposal, Replica, ReplicaConfig, RequestId, Role, ServerMessage,
@@ -11,9 +11,9 @@ use tribune_replica::{
 };
 use tribune_sorted::SortedMap;
 use tribune_state::catalog::{NodeRow, Register};
+use tribune_state::cluster_settings::ServerRow;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::ServerRow;
 use tribune_state::{Command, Key, Source};
 use tribune_storage::crash_disk::CrashDisk;
 use tribune_storage::snapshot_file::read_part;

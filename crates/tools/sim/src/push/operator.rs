@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits};
 use tribune_state::kv::{KvCommand, KvRow, Lock};
 use tribune_state::push::{Edit, PushCommand, RolloutPlan};
-use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
 use tribune_state::{Command, Index, Key, SessionId, Tenancy};
 

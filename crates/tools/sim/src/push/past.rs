@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::history::{HistoryCommand, KeyDiff, KeyOrPrefix, Limits};
 use tribune_state::kv::KvRow;
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Index, Key, query};
 
 use super::log::Log;

@@ -10,11 +10,11 @@ use tribune_sorted::SortedMap;
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, Deregister, NodeRow, Register, ServiceRow, serf_health,
 };
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::ids::ServiceId;
 use tribune_state::level::LEVEL_LOCKS;
 use tribune_state::push::{NodeReport, NodeState, PushCommand, TargetVersion, progress};
 use tribune_state::session::{SessionCommand, SessionCreate};
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Index, Key, NodeName, Outcome, query};
 
 use super::log::Log;

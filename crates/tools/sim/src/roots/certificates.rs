@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tribune_mesh_ca_rotation::{CertificateFacts, CertificateReader};
-use tribune_state::connect::{BACKDATING_S, CaRoot, PublicCaRoot};
+use tribune_state::mesh_ca::{BACKDATING_S, CaRoot, PublicCaRoot};
 use tribune_state::{Index, Secret};
 
 /// No certificate of a CA gets old in a world, even by a clock that is a year ahead.

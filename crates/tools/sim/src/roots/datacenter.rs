@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tribune_mesh_ca_rotation::holds::Countdown;
 use tribune_sorted::SortedMap;
-use tribune_state::connect::{
+use tribune_state::cluster_settings::SystemCommand;
+use tribune_state::level::LEVEL_MAX;
+use tribune_state::mesh_ca::{
     CaChange, CaRoot, ConnectCommand, MeshCa, SettingValue, SharedSettings,
 };
-use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Entry, LogIndex, Stamp, Store, View};
 
 pub const LEAF_TTL: &str = "LeafCertTTL";

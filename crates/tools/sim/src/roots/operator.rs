@@ -4,7 +4,7 @@ use tribune_mesh_ca_rotation::chains;
 use tribune_mesh_ca_rotation::datacenters::{PrimaryReport, RootReport};
 use tribune_mesh_ca_rotation::promotion::Handover;
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::connect::{MeshCa, ROOTS_MAX};
+use tribune_state::mesh_ca::{MeshCa, ROOTS_MAX};
 use tribune_state::{Command, Secret};
 
 use super::datacenter::Promotion;

@@ -3,7 +3,7 @@
 use tribune_mesh_ca_rotation::datacenters::{self, Enrollment, PrimaryReport, Reports, RootReport};
 use tribune_mesh_ca_rotation::promotion::{self, Handover};
 use tribune_mesh_ca_rotation::{chains, change_ledger, holds, retirement};
-use tribune_state::connect::{CaChange, ConnectCommand, LeafKind, LedgerChange, MeshCa, Trust};
+use tribune_state::mesh_ca::{CaChange, ConnectCommand, LeafKind, LedgerChange, MeshCa, Trust};
 use tribune_state::{Command, Secret};
 
 use super::World;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tribune_gossip::{Effect, ExchangeId, Input, JoinId, Member, MemberEvent};
-use tribune_replica::clusters::{CLUSTER, ClusterTag};
+use tribune_replica::cluster_identity::{CLUSTER, ClusterTag};
 use tribune_replica::disk_health::{DISK, DiskHealth};
 use tribune_replica::{Input as ReplicaInput, agents};
 

@@ -1,7 +1,7 @@
 //! Servers that lose their data. Each returns with an empty directory, or another one takes its
 //! place.
 
-use tribune_replica::clusters::ClusterTag;
+use tribune_replica::cluster_identity::ClusterTag;
 
 use crate::server::addresses;
 use crate::server::faults::End;

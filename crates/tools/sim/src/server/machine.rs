@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tribune_replica::clusters::ClusterTag;
+use tribune_replica::cluster_identity::ClusterTag;
 use tribune_storage::crash_disk::CrashDisk;
 
 use crate::rng::Rng;

@@ -12,7 +12,7 @@ use tribune_api::proxy::{ConnectProxy, Expose, MeshGateway, Upstream};
 use tribune_consul_wire::{Reply, RpcError, msgpack};
 use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_model::{EntryRow, EntryTables};
-use tribune_mesh_rules::plan::with_defaults;
+use tribune_mesh_rules::proxy_plan::with_defaults;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;

@@ -17,8 +17,8 @@ use tribune_mesh_model::WILDCARD;
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_pki::built_in::{CertificateRequest, may_be_of_client};
 use tribune_pki::{CertificateInfo, RequestedNames};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::ids::is_same_datacenter;
-use tribune_state::system::SystemCommand;
 use tribune_state::{Caller, Command, Index};
 
 use super::current_roots;

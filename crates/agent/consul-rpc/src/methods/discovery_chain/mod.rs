@@ -17,7 +17,7 @@ use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::chain::{ApiChain, ChainOverrides};
 use tribune_mesh_model::codec::{Field as _, Keyword};
 use tribune_mesh_model::entry::MeshGateway;
-use tribune_mesh_rules::chain::ChainRequest;
+use tribune_mesh_rules::discovery_chain::ChainRequest;
 use tribune_operations::mesh::chain::ChainFacts;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::ids::is_same_datacenter;

@@ -14,7 +14,7 @@ use tribune_mesh_model::entry::{
 };
 use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, Registration, WILDCARD, kind};
 use tribune_mesh_rules::intention::Intention;
-use tribune_mesh_rules::plan::{self, PlanInputs};
+use tribune_mesh_rules::proxy_plan::{self, PlanInputs};
 
 /// Returns a "deny all" intention if the destination's `service-defaults` or the `proxy-defaults`
 /// contain a security setting that Tribune cannot pass on to Consul's agents, such as an Envoy
@@ -61,7 +61,7 @@ fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
         forbidden: &[],
         agent_memory_bytes: 0,
     };
-    for listener in plan::build(&sidecar, inputs).listeners {
+    for listener in proxy_plan::build(&sidecar, inputs).listeners {
         for site in listener.sites {
             if let Some(deny_rule) = site.intentions.into_iter().find(|rule| !rule.allows) {
                 return Some(deny_rule.name);

@@ -12,7 +12,7 @@ use tribune_api::listing::Health;
 use tribune_api::why::{Why, WhyInstance, WhyRemoval};
 use tribune_dns::locality;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, Weights};
-use tribune_state::listing::{Sidecars, instance_health, is_alias};
+use tribune_state::paged_lists::{Sidecars, instance_health, is_alias};
 
 /// The output of a sidecar's check is cut after this length.
 const OUTPUT_BYTES_MAX: usize = 1024;

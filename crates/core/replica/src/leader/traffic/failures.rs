@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tribune_state::connect::{BAD_CALLS_MIN, Failing, FailureCause};
+use tribune_state::mesh_traffic::{BAD_CALLS_MIN, Failing, FailureCause};
 
 use super::ClockReading;
 use super::series::Counts;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_sorted::SortedMap;
-use tribune_state::connect::{
+use tribune_state::mesh_traffic::{
     CallHistory, CallReport, Calls, FailureCause, Latencies, PairCalls, PairList, PairSelection,
 };
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tribune_sorted::SortedMap;
-use tribune_state::connect::{CallSummary, Latencies};
+use tribune_state::mesh_traffic::{CallSummary, Latencies};
 
 use super::pairs::Pair;
 

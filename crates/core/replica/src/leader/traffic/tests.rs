@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use tribune_state::config_entry::WILDCARD;
-use tribune_state::connect::{CallSummary, Failing, ReceivedCalls, SentCalls};
+use tribune_state::mesh_traffic::{CallSummary, Failing, ReceivedCalls, SentCalls};
 
 use super::pairs::{CALLERS_MAX, DESTINATIONS_MAX, NAME_BYTES_MAX};
 use super::*;

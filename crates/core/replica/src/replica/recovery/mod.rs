@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tribune_ordering::{CollectOrdered, Order};
 use tribune_state::View;
-use tribune_state::system::ServerRow;
+use tribune_state::cluster_settings::ServerRow;
 use tribune_storage::{Disk, HardState, RecoveredLog, SnapshotError};
 use uuid::Uuid;
 

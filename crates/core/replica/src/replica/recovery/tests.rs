@@ -1,8 +1,8 @@
 //! A server of three continues alone. A power loss at any point leaves the old cluster or the new.
 
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::codec::encode_entry;
 use tribune_state::kv::{KvCommand, KvSet};
-use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Key, Stamp, Store};
 use tribune_storage::crash_disk::{CrashDisk, Fault, TestRng};
 use tribune_storage::{Batch, LogEntry, LogEvent, Wal, WalOptions, read_log};

@@ -1,17 +1,17 @@
 //! The bytes of commands, and the level that may write them.
 
 use tribune_state::catalog::{CatalogCommand, CheckRow, Deregister, NodeRow, Register, ServiceRow};
-use tribune_state::codec::{decode_entry, encode_entry};
-use tribune_state::command::may_write;
-use tribune_state::connect::{CaRoot, ConnectCommand};
-use tribune_state::coordinate::{Coordinate, CoordinateRow};
-use tribune_state::kv::{KvCommand, KvSet};
-use tribune_state::level::{LEVEL_FIRST, LEVEL_MAX, LEVEL_OPERATOR, Level};
-use tribune_state::session::{SessionCommand, SessionCreate};
-use tribune_state::system::{
+use tribune_state::cluster_settings::{
     AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, LeaveReason, ServerRow,
     SystemCommand,
 };
+use tribune_state::codec::{decode_entry, encode_entry};
+use tribune_state::command::may_write;
+use tribune_state::coordinate::{Coordinate, CoordinateRow};
+use tribune_state::kv::{KvCommand, KvSet};
+use tribune_state::level::{LEVEL_FIRST, LEVEL_MAX, LEVEL_OPERATOR, Level};
+use tribune_state::mesh_ca::{CaRoot, ConnectCommand};
+use tribune_state::session::{SessionCommand, SessionCreate};
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
 use tribune_state::{Command, Index, Secret, SessionId, Stamp};
 

@@ -13,7 +13,7 @@ use tribune_state::session::{SessionQuery, SessionRow};
 use tribune_state::summary::{First, Summary};
 use tribune_state::{
     Answer, Body, Caller, Index, Key, LogIndex, NodeName, Query, ServiceName, SessionId, Tenancy,
-    system, txn,
+    cluster_settings, txn,
 };
 
 use crate::support::hex_lines;
@@ -117,14 +117,14 @@ fn answers() -> Vec<Answer> {
         service: service(),
         status: CheckStatus::Warning,
     };
-    let left = system::LeftServer {
-        server: system::ServerRow::default(),
-        reason: system::LeaveReason::Gone,
+    let left = cluster_settings::LeftServer {
+        server: cluster_settings::ServerRow::default(),
+        reason: cluster_settings::LeaveReason::Gone,
         since_ms: 1,
     };
-    let system = system::SystemInfo {
+    let system = cluster_settings::SystemInfo {
         cluster_id: uuid::Uuid::from_u128(7),
-        servers: vec![system::ServerRow::default().into()],
+        servers: vec![cluster_settings::ServerRow::default().into()],
         left_servers: vec![left.into()],
     };
     let summary = Summary {
@@ -174,7 +174,7 @@ fn answers() -> Vec<Answer> {
         Body::System(system.into()),
         Body::Summary(summary.into()),
         Body::Bytes(300),
-        Body::FeatureGates(Some(system::FeatureGates::default())),
+        Body::FeatureGates(Some(cluster_settings::FeatureGates::default())),
     ]);
     let answer = |body| Answer {
         index: Index(300),

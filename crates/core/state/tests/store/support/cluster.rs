@@ -1,10 +1,10 @@
 //! A store that restarts after each entry, with short forms for keys and their permissions.
 
 use tribune_state::acl::{self, Access, AclSettings, NamedRules, Resolver, Resource, TokenRules};
+use tribune_state::cluster_settings::SystemCommand;
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
 use tribune_state::level::LEVEL_HISTORY;
 use tribune_state::query::{self, TypedQuery};
-use tribune_state::system::SystemCommand;
 use tribune_state::{
     Command, Entry, Index, Key, LogIndex, Outcome, Permissions, Query, Source, Stamp, Store,
 };

@@ -12,14 +12,14 @@ use tribune_state::catalog::{
     Catalog, CatalogCommand, CatalogQuery, CheckRow, Deregister, Neighbourhood, NodeRow, Register,
     ServiceRead, ServiceRow,
 };
+use tribune_state::cluster_settings::{
+    AutopilotSet, AutopilotSettings, LeaveReason, ServerRow, SystemCommand,
+};
 use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow};
 use tribune_state::filter::{self, Filter};
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::level::Level;
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery};
-use tribune_state::system::{
-    AutopilotSet, AutopilotSettings, LeaveReason, ServerRow, SystemCommand,
-};
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp, Verb};
 use tribune_state::{
     Command, Index, Key, NodeName, Origin, OtherFields, Query, ServiceName, SessionId, TextMap,

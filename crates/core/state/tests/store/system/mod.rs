@@ -2,8 +2,10 @@
 
 mod mode;
 
+use tribune_state::cluster_settings::{
+    FeatureGatesSet, GateSource, LeaveReason, ServerRow, SystemCommand,
+};
 use tribune_state::level::LEVEL_FIRST;
-use tribune_state::system::{FeatureGatesSet, GateSource, LeaveReason, ServerRow, SystemCommand};
 use tribune_state::{Command, Entry, Event, Index, LogIndex, Outcome, Stamp, Store};
 
 fn server(raft_id: u64, node_id: u128) -> ServerRow {

@@ -1,8 +1,8 @@
 //! The mode of a cluster: serving, on standby or withdrawn.
 
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::system::Mode::{Serving, Standby, Withdrawn};
-use tribune_state::system::{ModeRow, SystemCommand};
+use tribune_state::cluster_settings::Mode::{Serving, Standby, Withdrawn};
+use tribune_state::cluster_settings::{ModeRow, SystemCommand};
 use tribune_state::{Command, Entry, Index, LogIndex, Outcome, Stamp, Store};
 
 use crate::support::restored;

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use tribune_diagnosis::facts::{Decision, DeniedCalls, FailingCalls, ServicePair, TroubledCalls};
 use tribune_mesh_model::intention::Verdict;
-use tribune_mesh_rules::chain::speaks_tcp;
+use tribune_mesh_rules::discovery_chain::speaks_tcp;
 use tribune_mesh_rules::intention::{Call, Intention, IntentionIndex};
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::View;
-use tribune_state::connect::PairCalls;
+use tribune_state::mesh_traffic::PairCalls;
 
 /// Picks out the calls that fail or are denied. `pairs` must be sorted by destination.
 pub(super) fn troubled(view: &View, pairs: &[PairCalls]) -> TroubledCalls {

@@ -17,7 +17,7 @@ use tribune_sorted::SortedMap;
 use tribune_state::Index;
 use tribune_state::acl::PermissionsId;
 use tribune_state::catalog::CheckRow;
-use tribune_state::system::Mode;
+use tribune_state::cluster_settings::Mode;
 
 /// Returns the date on which a certificate of this agent expires, if that date is near.
 type CertificateExpiry = Box<dyn Fn() -> Option<String> + Send + Sync>;

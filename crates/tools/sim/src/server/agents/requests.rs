@@ -7,11 +7,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tribune_agent_core::client_agent::{
+use tribune_agent_core::server_requests::{
     ConnectionId, Failure, RequestKind, SentRequest, ServerEffect, ServerRequests,
 };
 use tribune_replica::RequestId;
-use tribune_replica::clusters::OwnCluster;
+use tribune_replica::cluster_identity::OwnCluster;
 use tribune_replica::requests::wait_time;
 use tribune_state::stamp::Origin;
 

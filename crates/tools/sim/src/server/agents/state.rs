@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tribune_agent_core::client_agent::{ConnectionId, ServerRequests, Ticket};
+use tribune_agent_core::server_requests::{ConnectionId, ServerRequests, Ticket};
 use tribune_replica::RequestId;
-use tribune_replica::clusters::OwnCluster;
+use tribune_replica::cluster_identity::OwnCluster;
 use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_sorted::SortedMap;
 

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::cluster_settings::{Mode, SystemCommand};
 use tribune_state::level::LEVEL_BACKUP;
-use tribune_state::system::{Mode, SystemCommand};
 use tribune_state::{Command, Index, Outcome};
 
 use super::request::{Action, Response};

@@ -11,8 +11,8 @@ mod txn;
 
 use std::collections::BTreeMap;
 
+use tribune_state::cluster_settings::{Mode, SystemCommand};
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate};
-use tribune_state::system::{Mode, SystemCommand};
 use tribune_state::{Command, Key, Outcome, SessionId};
 
 pub use self::kv::{Keys, Row};

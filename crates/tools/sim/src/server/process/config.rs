@@ -3,9 +3,9 @@
 use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_replica::{Hello, ReplicaConfig};
 use tribune_state::catalog::{NodeRow, Register};
-use tribune_state::connect::CaRoot;
+use tribune_state::cluster_settings::ServerRow;
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::ServerRow;
+use tribune_state::mesh_ca::CaRoot;
 use tribune_state::{Index, Secret};
 use uuid::Uuid;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tribune_replica::{MemberStatus, Members, Signal, SignalOutcome};
+use tribune_state::cluster_settings::{AutopilotSet, AutopilotSettings, SystemCommand};
 use tribune_state::level::{LEVEL_FIRST, LEVEL_MAX, LEVEL_OPERATOR};
-use tribune_state::system::{AutopilotSet, AutopilotSettings, SystemCommand};
 use tribune_state::{Command, Index, Outcome, Refusal};
 
 use super::cluster::Cluster;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use tribune_replica::requests::{ClusterError, Write, WriteNote};
 use tribune_replica::{Input, Proposal, Signal, SignalOutcome};
 use tribune_state::acl::{AclCommand, AclSettings};
-use tribune_state::connect::PairSelection;
 use tribune_state::history::KeyOrPrefix;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::{
     LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MAX, LEVEL_RELAY, Level,
 };
+use tribune_state::mesh_traffic::PairSelection;
 use tribune_state::{Command, Index, Outcome, Permissions, Refusal, View, query};
 
 use super::autopilot::{add_server, members, pause};

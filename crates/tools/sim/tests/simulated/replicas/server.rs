@@ -5,8 +5,8 @@ use std::time::Duration;
 use tribune_replica::*;
 use tribune_sim::server::process::config::first_root;
 use tribune_state::acl::{AclSettings, Resolver};
+use tribune_state::cluster_settings::ServerRow;
 use tribune_state::level::{LEVEL_MAX, Level};
-use tribune_state::system::ServerRow;
 use tribune_storage::{Batch, HardState, LogEntry};
 
 use super::snapshot::Snapshot;

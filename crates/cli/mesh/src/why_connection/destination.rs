@@ -1,0 +1,463 @@
+//! Diagnoses the destination's side of a call in the mesh, in three steps: `find` looks up the
+//! healthy proxies that receive the call, `verify` checks their certificates, and
+//! `dead_application` asks whether they can reach their applications.
+//!
+//! A target is a service's instances in one datacenter. Each branch of a call's route has a
+//! failover list of targets, of which the first usable one gets the traffic. `CallPath::choices`
+//! holds these lists. A target's `source` says where its instances are read from, so it names the
+//! called service.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_api::address::host_and_port;
+use tribune_api::connect::CaRoots;
+use tribune_api::health::CheckServiceNode;
+use tribune_cli_base::Failure;
+use tribune_client::ErrorKind;
+use tribune_mesh_control_core::{FailoverRank, service_health};
+use tribune_mesh_model::entry::{StoredEntries as _, TerminatingGateway};
+use tribune_mesh_model::plan::Target;
+use tribune_mesh_model::traffic::Traffic;
+use tribune_mesh_model::{EntryTables, ProxyKind};
+use tribune_mesh_rules::proxy_plan::CallPath;
+use tribune_mesh_rules::warnings;
+use tribune_sidecar::tls::{APPLICATION_PROBE, Identity, Probe};
+
+use super::catalog::{Catalog, fault, no_sidecar};
+use super::{PROBES_MAX, PassedStep, StepError};
+use crate::agent::RequestError;
+
+/// A set of service instances that the call is routed to, with the healthy proxies that receive it.
+pub(super) struct Callee<'a> {
+    pub target: &'a Target,
+    pub healthy: Vec<CheckServiceNode>,
+}
+
+/// The entry of a failover list that currently receives the calls.
+struct Choice<'a> {
+    callee: Callee<'a>,
+    /// True if `callee` is the first target of its failover list.
+    is_first: bool,
+    /// True if the proxies in `callee` get the calls only as a last resort, because no other
+    /// failover target is ready.
+    ///
+    /// A proxy is a last resort if an operator has told the mesh to move traffic away from it
+    /// ("drained" it). So is a sidecar that is still registered, although the service instance
+    /// behind it is not.
+    is_drained: bool,
+}
+
+impl Choice<'_> {
+    /// Says how many proxies get the traffic, and why.
+    fn summary(&self) -> String {
+        let count = self.callee.healthy.len();
+        let state = if self.is_drained {
+            "drained, as a last resort,"
+        } else {
+            "healthy"
+        };
+        let how = if self.is_first { "" } else { " by failover" };
+        format!(
+            "{count} {state} for {}{how}",
+            target_name(self.callee.target)
+        )
+    }
+}
+
+/// Whether one target in a failover list (a service's instances in one datacenter) can receive
+/// calls, according to the catalog.
+enum TargetState {
+    /// The failover target can receive calls, through these healthy proxies.
+    Ready(Vec<CheckServiceNode>),
+    /// These proxies are healthy, but are only a last resort, for example because an operator has
+    /// drained them. They get calls only if no other entry of the failover list is `Ready`.
+    Drained(Vec<CheckServiceNode>),
+    /// The servers of the target's datacenter do not answer, and the string holds the error.
+    /// Proxies keep using the target's last known instances.
+    Unconfirmed(String),
+    /// The target cannot take calls, for this reason.
+    Failing(String),
+}
+
+/// Finds the proxies that receive the call, for each branch of its route.
+pub(super) fn find<'a>(
+    catalog: &Catalog,
+    destination: &str,
+    call_path: &'a CallPath,
+) -> Result<PassedStep<Vec<Callee<'a>>>, StepError> {
+    let mut callees = Vec::new();
+    let mut summaries = Vec::new();
+    let mut notes = Vec::new();
+    for failover in &call_path.choices {
+        let choice = choose(catalog, destination, failover)?;
+        summaries.push(choice.summary());
+        let callee = choice.callee;
+        let service = &callee.target.source.name;
+        notes.append(&mut catalog.check_configuration(&callee.healthy, service)?);
+        notes.extend(missing_sni(&catalog.entries, &callee));
+        callees.push(callee);
+    }
+    Ok(PassedStep {
+        result: callees,
+        detail: [vec![summaries.join(", ")], notes].concat().join("; "),
+    })
+}
+
+/// Determines which of the alternative destinations in `failover` receives the calls. It ranks them
+/// by [`FailoverRank`], as the agents of the calling proxies do.
+fn choose<'a>(
+    catalog: &Catalog,
+    destination: &str,
+    failover: &'a [Target],
+) -> Result<Choice<'a>, StepError> {
+    let mut first_drained = None;
+    let mut first_unconfirmed = None;
+    let mut faults = Vec::new();
+    for (position, target) in failover.iter().enumerate() {
+        let choice = |healthy| Choice {
+            callee: Callee { target, healthy },
+            is_first: position == 0,
+            is_drained: false,
+        };
+        match state_of(catalog, target) {
+            TargetState::Ready(healthy) => return Ok(choice(healthy)),
+            TargetState::Drained(healthy) => {
+                first_drained.get_or_insert(Choice {
+                    is_drained: true,
+                    ..choice(healthy)
+                });
+            }
+            TargetState::Unconfirmed(why) => {
+                first_unconfirmed.get_or_insert(target);
+                faults.push(why);
+            }
+            TargetState::Failing(why) => faults.push(why),
+        }
+    }
+    if let Some(choice) = first_drained {
+        return Ok(choice);
+    }
+    if let Some(target) = first_unconfirmed
+        && !has_failing_calls(catalog, target)
+    {
+        return Err(StepError::Unknown(Failure::text(format!(
+            "Cannot tell whether the calls work: running proxies keep calling the last known \
+             instances of {}, whose servers do not answer. {}",
+            target_name(target),
+            faults.join("; ")
+        ))));
+    }
+    let is_redirected = failover
+        .first()
+        .is_some_and(|target| target.source.name != destination);
+    if is_redirected {
+        faults.push(format!(
+            "a service-router, service-splitter or service-resolver of {destination} sends its \
+             calls there"
+        ));
+    }
+    Err(StepError::Broken(faults.join("; ")))
+}
+
+fn state_of(catalog: &Catalog, target: &Target) -> TargetState {
+    read_state(catalog, target).unwrap_or_else(|error| {
+        let why = format!("{}: {error}", target_name(target));
+        match error {
+            RequestError::Failed(cause) if cause.kind() == ErrorKind::Unavailable => {
+                TargetState::Unconfirmed(why)
+            }
+            _ => TargetState::Failing(why),
+        }
+    })
+}
+
+fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, RequestError> {
+    let source = &target.source;
+    let filter = source.catalog_filter().unwrap_or_default();
+    let mut proxies = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
+    // Next, read the service instances behind those sidecars, without any filter. `filter` selects
+    // a subset of the service by looking at the sidecars' own registrations. Applied to the
+    // instances, it could wrongly exclude an instance whose sidecar is in the subset.
+    let no_filter = "";
+    let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
+    service_health::join_instances(&mut proxies, &behind_sidecars);
+    let usable = service_health::usable(&proxies, source.only_passing);
+    if usable.is_empty() {
+        return Ok(TargetState::Failing(why_no_sidecar(
+            catalog, target, &proxies,
+        )));
+    }
+    let mut behind_gateways = Vec::new();
+    if proxies.iter().any(service_health::is_gateway) {
+        behind_gateways = read_rows(catalog, "/v1/health/service/", target, &filter)?;
+    }
+    // Some proxies get calls only as a last resort: those from which an operator is moving traffic
+    // away, and sidecars whose service instance is not in the catalog. Leave them out, unless they
+    // are the only healthy proxies.
+    let mut healthy: Vec<CheckServiceNode> = usable.into_iter().cloned().collect();
+    if !healthy.iter().all(service_health::is_last_resort) {
+        healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
+    }
+    // The proxy of the calling service tries a list of failover targets in order. It moves a target
+    // towards the end of that list if, for example, an operator is taking traffic away from all of
+    // the target's instances (draining them). `rank` says whether that happens to `target`, and
+    // why.
+    let rank = FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing);
+    Ok(match rank {
+        FailoverRank::Normal => TargetState::Ready(healthy),
+        FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::Drained(healthy),
+        FailoverRank::Failing => TargetState::Failing(why_no_instance(target, &behind_gateways)),
+    })
+}
+
+fn read_rows(
+    catalog: &Catalog,
+    route: &str,
+    target: &Target,
+    filter: &str,
+) -> Result<Vec<CheckServiceNode>, RequestError> {
+    let params = [
+        ("datacenter", target.source.datacenter.as_str()),
+        ("filter", filter),
+    ];
+    catalog.agent.get(route, &target.source.name, &params)
+}
+
+fn why_no_instance(target: &Target, behind_gateways: &[CheckServiceNode]) -> String {
+    let why = match behind_gateways.first() {
+        Some(instance) => fault(instance),
+        None => "no instance is registered, or your token may not read it".to_owned(),
+    };
+    format!(
+        "{} has no healthy instance behind its terminating gateway: {why}",
+        target_name(target)
+    )
+}
+
+/// Returns a warning for each terminating gateway that has a `CAFile` but no `SNI` for the called
+/// service. Without a server name to check, the gateway may accept any certificate that this CA has
+/// issued.
+fn missing_sni(stored: &EntryTables, callee: &Callee<'_>) -> BTreeSet<String> {
+    let gateways = callee
+        .healthy
+        .iter()
+        .filter(|row| service_health::is_gateway(row));
+    let entries =
+        gateways.filter_map(|gateway| stored.find::<TerminatingGateway>(&gateway.service.service));
+    entries
+        .filter_map(|entry| warnings::of_missing_sni_for(&entry, &callee.target.source.name))
+        .collect()
+}
+
+fn why_no_sidecar(catalog: &Catalog, target: &Target, proxies: &[CheckServiceNode]) -> String {
+    let name = target_name(target);
+    let source = &target.source;
+    match proxies.first() {
+        Some(first) => catalog
+            .rejection(proxies)
+            .unwrap_or(format!("{name} has no healthy sidecar: {}", fault(first))),
+        None if source.filter.is_empty() => no_sidecar(&name, &source.name),
+        None => format!("no sidecar of {name} matches {}", source.filter),
+    }
+}
+
+/// True if proxies in this datacenter report that their calls to the target fail.
+fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
+    let Ok(traffic) = catalog.agent.get::<Traffic>("/v1/connect/traffic", "", &[]) else {
+        return false;
+    };
+    traffic.pairs.iter().any(|pair| {
+        pair.failure.is_some()
+            && pair.destination.eq_ignore_ascii_case(&target.source.name)
+            && pair
+                .datacenter
+                .eq_ignore_ascii_case(&target.source.datacenter)
+    })
+}
+
+/// Checks the certificates of the proxies on both sides of a call, by connecting to each proxy over
+/// TLS. Returns the client-side TLS configuration, which trusts the mesh's CA, so that later checks
+/// can reuse it.
+pub(super) fn verify(
+    catalog: &Catalog,
+    calling_service: &str,
+    callers: &[CheckServiceNode],
+    callees: &[Callee<'_>],
+) -> Result<PassedStep<Arc<Identity>>, StepError> {
+    let CaRoots {
+        trust_domain,
+        roots,
+        ..
+    } = catalog.get("/v1/connect/ca/roots", "", &[])?;
+    let pem: String = roots.into_iter().map(|root| root.root_cert).collect();
+    let verifier = Arc::new(Identity::trusting(&trust_domain, &pem));
+    // Each proxy is paired with the target that it serves, or with `None` if it is a caller's.
+    let caller_proxies = callers.iter().take(PROBES_MAX).map(|proxy| (proxy, None));
+    let callee_proxies = callees.iter().flat_map(|Callee { target, healthy }| {
+        healthy
+            .iter()
+            .take(PROBES_MAX)
+            .map(|proxy| (proxy, Some(*target)))
+    });
+    let mut valid = 0;
+    let mut unreachable = 0;
+    for (proxy, target) in caller_proxies.chain(callee_proxies) {
+        let address = address_of(proxy);
+        let expected_service = target.map_or(calling_service, |target| &target.source.name);
+        let server_name_prefix = target.map_or("", |target| &target.server_name);
+        let server_name = format!("{server_name_prefix}{trust_domain}");
+        let probe = verifier.probe(&address, expected_service, &server_name);
+        let why = match catalog.agent.runtime.block_on(probe) {
+            Probe::Valid => {
+                valid += 1;
+                continue;
+            }
+            Probe::Unreachable => {
+                unreachable += 1;
+                continue;
+            }
+            // Envoy closes our test connection if its local application is not listening. That is
+            // fine for the sidecar of the calling service (`target` is `None`), because an
+            // application that only makes calls need not listen.
+            Probe::Closed if target.is_none() => continue,
+            Probe::Closed => {
+                "it closes the connection, as Envoy does if its application is down".to_owned()
+            }
+            Probe::Invalid(why) => why.to_string(),
+        };
+        return Err(StepError::Broken(format!(
+            "{} at {address}: {why}",
+            proxy.service.id
+        )));
+    }
+    let detail = match unreachable {
+        0 => format!("{valid} verified"),
+        _ => format!("{valid} verified; {unreachable} not checked: this machine cannot reach them"),
+    };
+    Ok(PassedStep {
+        result: verifier,
+        detail,
+    })
+}
+
+/// Asks the sidecars whether they can reach their applications, because an application may have no
+/// health check. Returns a message about the first that cannot. Envoy, and earlier versions of the
+/// built-in proxy, do not answer this probe.
+pub(super) fn dead_application(
+    catalog: &Catalog,
+    verifier: &Arc<Identity>,
+    callees: &[Callee<'_>],
+) -> Option<String> {
+    let is_dead = |service: &str, proxy: &CheckServiceNode| {
+        let address = address_of(proxy);
+        let probe = verifier.probe(&address, service, APPLICATION_PROBE);
+        ProxyKind::of(&proxy.service.kind) == Some(ProxyKind::Sidecar)
+            && matches!(catalog.agent.runtime.block_on(probe), Probe::Closed)
+    };
+    let CheckServiceNode { node, service, .. } = callees.iter().find_map(|callee| {
+        let mut proxies = callee.healthy.iter().take(PROBES_MAX);
+        proxies.find(|proxy| is_dead(&callee.target.source.name, proxy))
+    })?;
+    Some(format!(
+        "{} on {} cannot connect to its application: start it, or fix its port. With a health \
+         check, callers would avoid it",
+        service.id, node.node
+    ))
+}
+
+fn address_of(CheckServiceNode { node, service, .. }: &CheckServiceNode) -> String {
+    let host = if service.address.is_empty() {
+        &node.address
+    } else {
+        &service.address
+    };
+    host_and_port(host, service.port)
+}
+
+pub(super) fn target_name(Target { source, subset, .. }: &Target) -> String {
+    let subset = if subset.is_empty() {
+        String::new()
+    } else {
+        format!(" ({subset})")
+    };
+    format!("{}{subset} in {}", source.name, source.datacenter)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tribune_mesh_model::entry::Entry;
+    use tribune_mesh_model::kind;
+
+    use super::*;
+
+    fn target(service: &str) -> Target {
+        let mut target = Target::default();
+        service.clone_into(&mut target.source.name);
+        "dc1".clone_into(&mut target.source.datacenter);
+        target
+    }
+
+    fn proxy(kind: &str, service: &str) -> CheckServiceNode {
+        let row = json!({ "Service": { "Kind": kind, "Service": service } });
+        tribune_cli_base::decode::answer(&row).unwrap()
+    }
+
+    #[test]
+    fn drained_proxies_are_not_counted_as_healthy() {
+        let target = target("db");
+        for (is_first, is_drained, expected) in [
+            (true, false, "2 healthy for db in dc1"),
+            (false, false, "2 healthy for db in dc1 by failover"),
+            (true, true, "2 drained, as a last resort, for db in dc1"),
+            (
+                false,
+                true,
+                "2 drained, as a last resort, for db in dc1 by failover",
+            ),
+        ] {
+            let callee = Callee {
+                target: &target,
+                healthy: vec![CheckServiceNode::default(); 2],
+            };
+            assert_eq!(
+                Choice {
+                    callee,
+                    is_first,
+                    is_drained
+                }
+                .summary(),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_missing_sni_is_noted_once_and_only_for_calls_that_it_affects() {
+        let services = json!([
+            { "Name": "db", "CAFile": "ca.pem" },
+            { "Name": "api", "CAFile": "ca.pem", "SNI": "api.example" },
+        ]);
+        let sent = json!({ "Kind": kind::TERMINATING, "Name": "egress", "Services": services });
+        let mut stored = EntryTables::default();
+        stored.put(Entry::decode(&sent).unwrap().to_row());
+        let notes = |service: &str, healthy: Vec<CheckServiceNode>| {
+            missing_sni(
+                &stored,
+                &Callee {
+                    target: &target(service),
+                    healthy,
+                },
+            )
+        };
+        let gateway = proxy(kind::TERMINATING, "egress");
+
+        let of_db = notes("db", vec![gateway.clone(), gateway.clone()]);
+        assert_eq!(of_db.len(), 1);
+        assert!(of_db.first().unwrap().starts_with("set SNI for \"db\": "));
+        assert!(notes("api", vec![gateway]).is_empty());
+        assert!(notes("db", vec![proxy(kind::TERMINATING, "other")]).is_empty());
+        assert!(notes("db", vec![proxy("connect-proxy", "egress")]).is_empty());
+    }
+}

@@ -1,0 +1,183 @@
+//! The step of `why connection` that checks whether the intentions allow a call. It finds the
+//! intention that matches, and then computes the configuration of each of the destination's
+//! proxies, because a proxy may reject a call that the intention allows.
+
+use std::collections::BTreeMap;
+
+use tribune_mesh_model::codec::{Lenient, Opaque};
+use tribune_mesh_model::entry::{Entry, ServiceIntentions};
+use tribune_mesh_model::intention::{ApiIntention, Verdict};
+use tribune_mesh_model::plan::Role;
+use tribune_mesh_model::{EntryTables, Registration, WILDCARD, kind};
+use tribune_mesh_rules::intention::{Call, Intention, Policy};
+use tribune_mesh_rules::proxy_plan::{self, PlanInputs};
+
+use super::catalog::{Catalog, read_failure};
+use super::destination::Callee;
+use super::{PassedStep, StepError};
+use crate::intention::CheckResponse;
+
+/// Fails unless the service `source` may call each of `callees`, the services that its call is
+/// routed to.
+pub(super) fn decide(
+    catalog: &Catalog,
+    source: &str,
+    callees: &[Callee<'_>],
+) -> Result<PassedStep<()>, StepError> {
+    let mut notes = Vec::new();
+    for callee in callees {
+        notes.push(decide_one(catalog, source, callee)?);
+    }
+    notes.dedup();
+    Ok(PassedStep {
+        result: (),
+        detail: notes.join(", "),
+    })
+}
+
+/// Returns a note that names the intention or default policy that allows the call to `callee`.
+fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<String, StepError> {
+    // Despite its name, `target.source` describes the service that is being called. It says from
+    // which service and datacenter the proxy gets the instances to connect to.
+    let service = &*callee.target.source.name;
+    let datacenter_param = ("datacenter", &*callee.target.source.datacenter);
+    let entries = with_intentions(catalog, service, datacenter_param)?;
+    // If no intention matches, this check returns the default policy.
+    let CheckResponse { allowed } = catalog.get(
+        "/v1/connect/intentions/check",
+        "",
+        &[
+            datacenter_param,
+            ("source", source),
+            ("destination", service),
+        ],
+    )?;
+    let call = Call {
+        source,
+        destination: service,
+    };
+    let matching = Intention::find(&entries, call);
+    let note = match &matching {
+        Some(intention) => intention.shown().label(),
+        None => {
+            let default = if allowed { "allows" } else { "denies" };
+            format!("none matches {source} => {service}, and the default policy {default}")
+        }
+    };
+    if matching
+        .as_ref()
+        .is_some_and(|intention| intention.needs_jwt)
+    {
+        return Err(StepError::Broken(format!(
+            "{note} needs a JWT, which Tribune cannot verify"
+        )));
+    }
+    let verdict = matching.map_or(Verdict::of(allowed), |intention| intention.verdict());
+    if verdict == Verdict::Deny {
+        return Err(StepError::Broken(format!(
+            "{note}; to allow it: tribune intention create -replace {source} {service}"
+        )));
+    }
+    let wildcard_services = [service.to_owned()];
+    let inputs = PlanInputs {
+        entries: &entries,
+        allows_by_default: allowed,
+        ..catalog.inputs(&wildcard_services)
+    };
+    for instance in &callee.healthy {
+        // An instance that is not a proxy is a native service, which enforces intentions itself.
+        let Ok(proxy) = Registration::try_from(instance.service.clone()) else {
+            continue;
+        };
+        if let Some(why) = proxy_refusal(&proxy, inputs, call) {
+            return Err(StepError::Broken(format!(
+                "{note}, but {} on {} {why}",
+                proxy.id, instance.node.node
+            )));
+        }
+    }
+    Ok(match verdict {
+        Verdict::ByRequest => format!(
+            "{note} decides on each request; see `tribune config read \
+             -kind=service-intentions -name={service}`"
+        ),
+        _ => note,
+    })
+}
+
+/// Returns why a proxy rejects every call from the source although the intentions allow it, or
+/// `None` if some calls get through.
+fn proxy_refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -> Option<String> {
+    let plan = proxy_plan::build(proxy, inputs);
+    let inbound = plan
+        .listeners
+        .iter()
+        .filter(|listener| listener.role == Role::Inbound);
+    let mut sites = inbound.flat_map(|listener| &listener.sites);
+    let Some(site) = sites.find(|site| site.service.eq_ignore_ascii_case(call.destination)) else {
+        // The proxy has no inbound listener for the destination. Report that as an error only for a
+        // sidecar. A gateway may merely seem to lack the service, because this command's token
+        // cannot read the gateway's configuration entry.
+        let is_sidecar = proxy.service == call.destination;
+        return is_sidecar.then(|| format!("takes no calls: {}", plan.warnings.join("; ")));
+    };
+    let protocol = &site.protocol;
+    let decision = Policy::new(&site.intentions).of(call.source);
+    if decision.allows_connection(protocol.is_http()) {
+        None
+    } else if decision.reads_requests() {
+        Some(format!(
+            "has the protocol {protocol}, so it sees no request and denies all"
+        ))
+    } else {
+        Some(format!("denies all: {}", decision.name))
+    }
+}
+
+/// Returns the configuration entries that were already read into `catalog.entries`, plus the
+/// `service-intentions` entries that apply to `service` in its datacenter.
+fn with_intentions(
+    catalog: &Catalog,
+    service: &str,
+    datacenter_param: (&'static str, &str),
+) -> Result<EntryTables, StepError> {
+    const ROUTE: &str = "/v1/config/service-intentions/";
+    let params = [datacenter_param, ("by", "destination"), ("name", service)];
+    let matches: BTreeMap<String, Vec<Lenient<ApiIntention>>> =
+        catalog.get("/v1/connect/intentions/match", "", &params)?;
+    let mut entries = catalog.entries.clone();
+    for name in [service, WILDCARD] {
+        let entry = match catalog
+            .agent
+            .find::<Opaque>(ROUTE, name, &[datacenter_param])
+        {
+            Ok(Some(Opaque(json))) => {
+                let (entry, _unknown_keys) =
+                    Entry::decode_as(kind::INTENTIONS, &json).map_err(read_failure(ROUTE, name))?;
+                entry
+            }
+            Ok(None) => continue,
+            // A token that is limited to one service cannot read the `service-intentions` entry for
+            // the destination `*`. The intention match endpoint still returns that entry's
+            // intentions, so rebuild the entry from `matches`.
+            Err(error) if error.status() == Some(403) => entry_from_matches(&matches, name),
+            Err(error) => return Err(read_failure(ROUTE, name)(error)),
+        };
+        entries.put(entry.to_row());
+    }
+    Ok(entries)
+}
+
+/// Builds the `service-intentions` entry of `destination` from a response of the match endpoint.
+fn entry_from_matches(
+    matches: &BTreeMap<String, Vec<Lenient<ApiIntention>>>,
+    destination: &str,
+) -> Entry {
+    let sources = matches
+        .values()
+        .flatten()
+        .filter(|Lenient(intention)| intention.destination_name == destination)
+        .map(|Lenient(intention)| intention.clone().into_source())
+        .collect();
+    Entry::from(ServiceIntentions::new(destination, sources)).with_defaults()
+}

@@ -1,0 +1,216 @@
+//! `why connection`: follows a call from one service to another, up to the first thing that fails.
+//! Consul has no such command.
+//!
+//! Each step checks one thing, adds a line to the `Report`, and hands its result to the next step.
+//! *Callers* are the sidecars of the source, and *callees* are the proxies that receive the call.
+//!
+//! Invariant: it computes the plans of both proxies, meaning their listeners, routes and targets,
+//! with the same code as their agents.
+
+mod catalog;
+mod destination;
+mod intentions;
+mod source;
+
+use serde::Serialize;
+use tribune_api::health::CheckServiceNode;
+use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_mesh_rules::intention::Call;
+use tribune_mesh_rules::proxy_plan::CallPath;
+
+use self::catalog::{Catalog, no_sidecar};
+use crate::Agent;
+
+pub const COMMAND: Command = Command {
+    name: "why connection",
+    synopsis: "Explains why one service can or cannot call another",
+    arguments: "[options] SOURCE DESTINATION",
+    help: "
+Follows a call through the mesh: the upstream, the discovery chain, the
+healthy sidecars, their certificates and the intention. It stops at the first
+thing that fails, and then exits with 2. If the source has no sidecar, it goes
+on as for a load balancer whose mesh_service is the source.
+
+    $ {program} why connection web db
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+/// The number of proxies of each service that are asked for their certificate and their state.
+const PROBES_MAX: usize = 3;
+
+/// Why `why connection` stops at one of the checks that it makes along the path of a call.
+enum StepError {
+    /// The call fails here.
+    Broken(String),
+    /// The command cannot tell whether the call works, for example because a request has failed.
+    Unknown(Failure),
+}
+
+/// A step that has passed: its result for the following steps, and its text in the report.
+struct PassedStep<T> {
+    result: T,
+    detail: String,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report {
+    steps: Vec<Step>,
+    /// The name of the last failed check in `steps`, or an empty string if all have passed.
+    broken: &'static str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Step {
+    name: &'static str,
+    #[serde(rename = "OK")]
+    is_ok: bool,
+    detail: String,
+}
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let [source, destination] = &*flags.words else {
+        return Err(Failure::with_usage("Name the source and the destination"));
+    };
+    let as_json = wants_json(flags)?;
+    let agent = Agent::new(console, flags)?;
+    let mut report = Report::default();
+    let call = Call {
+        source,
+        destination,
+    };
+    let outcome = Catalog::read(agent, flags.given("datacenter"))
+        .and_then(|catalog| walk(&catalog, call, &mut report));
+    let has_failed_step = !report.broken.is_empty();
+    let verdict = match outcome {
+        // A check has failed, yet `walk` has returned `Ok`. That happens only if the calling
+        // service has no sidecar, and all other checks have passed. The call can still work if the
+        // caller is a load balancer, because a load balancer needs no sidecar.
+        Ok(()) if has_failed_step => {
+            format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
+        }
+        Ok(()) => format!("{source} can call {destination}"),
+        Err(StepError::Broken(_)) => format!("Broken: {}", report.broken),
+        Err(StepError::Unknown(failure)) => return Err(failure),
+    };
+    let rows: Vec<_> = report.steps.iter().map(Step::row).collect();
+    let verdict = tribune_api::visible::line(&verdict);
+    let text = format!("{}\n{verdict}\n", table(&rows));
+    show(console, as_json, &serde_json::json!(report), |_| text);
+    if has_failed_step {
+        Err(Failure::code(2))
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks, one after another, everything that a call between two services depends on, starting with
+/// the caller's upstream. Records each result in `report`.
+fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), StepError> {
+    let Some(caller) = source::find(catalog, call).transpose() else {
+        return walk_without_sidecar(catalog, call, report);
+    };
+    let caller = report.add("upstream", caller)?;
+    let path = report.add("chain", caller.way())?;
+    walk_destination(catalog, call, &caller.proxies, path, report)
+}
+
+/// Checks a call from a service that has no sidecar. The missing sidecar may be a mistake, so the
+/// first check ("upstream") is reported as failed. But the caller may also be a load balancer,
+/// which needs no sidecar and looks the same in the catalog, so the remaining checks still run.
+fn walk_without_sidecar(
+    catalog: &Catalog,
+    call: Call<'_>,
+    report: &mut Report,
+) -> Result<(), StepError> {
+    let why = format!(
+        "{}. A load balancer with this mesh_service needs none",
+        no_sidecar(call.source, call.source)
+    );
+    report.fail("upstream", &why);
+    let callers = &[];
+    let outcome = source::direct_way(catalog, call)
+        .and_then(|path| walk_destination(catalog, call, callers, &path, report));
+    match outcome {
+        // We know that the calling service has no sidecar, and `why` says so. We went on to look
+        // for further problems at the called service, but could not finish, for example because a
+        // request failed. Return the missing sidecar as the diagnosis, which is more useful than an
+        // inconclusive result.
+        Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
+        outcome => outcome,
+    }
+}
+
+/// Checks the receiving end of the call: its sidecars, their certificates, the intention and the
+/// application.
+fn walk_destination(
+    catalog: &Catalog,
+    call: Call<'_>,
+    callers: &[CheckServiceNode],
+    path: &CallPath,
+    report: &mut Report,
+) -> Result<(), StepError> {
+    let callees = report.add(
+        "sidecars",
+        destination::find(catalog, call.destination, path),
+    )?;
+    let tls_identity = report.add(
+        "certificate",
+        destination::verify(catalog, call.source, callers, &callees),
+    )?;
+    report.add(
+        "intention",
+        intentions::decide(catalog, call.source, &callees),
+    )?;
+    // Not every proxy reports whether it can reach its application, so this step is shown only if
+    // it fails.
+    match destination::dead_application(catalog, &tls_identity, &callees) {
+        Some(why) => report.add("application", Err(StepError::Broken(why))),
+        None => Ok(()),
+    }
+}
+
+impl Step {
+    fn row(&self) -> Vec<String> {
+        let status = if self.is_ok { "ok" } else { "FAILED" };
+        vec![
+            format!("{}:", self.name),
+            status.to_owned(),
+            self.detail.clone(),
+        ]
+    }
+}
+
+impl Report {
+    /// Records the outcome of a step, and returns its result.
+    fn add<T>(
+        &mut self,
+        name: &'static str,
+        outcome: Result<PassedStep<T>, StepError>,
+    ) -> Result<T, StepError> {
+        if let Err(StepError::Broken(why)) = &outcome {
+            self.fail(name, why);
+        }
+        let PassedStep { result, detail } = outcome?;
+        self.steps.push(Step {
+            name,
+            is_ok: true,
+            detail,
+        });
+        Ok(result)
+    }
+
+    fn fail(&mut self, name: &'static str, why: &str) {
+        self.steps.push(Step {
+            name,
+            is_ok: false,
+            detail: why.to_owned(),
+        });
+        self.broken = name;
+    }
+}

@@ -1,0 +1,295 @@
+//! Decides which Tribune cluster serves Consul's agents, if several clusters share a gossip pool.
+//!
+//! Those agents use every server that advertises itself, whatever its cluster, so two clusters
+//! could grant the same lock. Each server therefore announces its cluster's priority, a [`Claim`],
+//! in a gossip tag. Only the cluster with the strongest claim may advertise itself.
+//! Invariant: servers that see the same members choose the same cluster.
+
+use std::collections::BTreeSet;
+
+use tribune_gossip::{Member, Members};
+use tribune_sorted::SortedMap;
+use tribune_state::cluster_settings::Mode;
+use uuid::Uuid;
+
+use super::{Claim, ClaimTag, ClusterTag};
+use crate::agents::{MET_SERVERS, cluster_id_of, is_of, status};
+use crate::consul_members::Program;
+use crate::leader::node_reconciliation::PoolStatus;
+
+/// What a server knows of the servers outside its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OtherServers {
+    /// Only one Tribune cluster in a gossip pool may serve Consul's agents. If a different cluster
+    /// has won that role, this is its id, and this server does not advertise itself to those
+    /// agents.
+    pub winner: Option<Uuid>,
+    /// The names of the servers of the Tribune cluster that serves Consul's client agents instead
+    /// of this cluster. The set is empty if this cluster does not have to give way to another. If
+    /// gossip lists no server of the other cluster, the set holds that cluster's id in place of
+    /// names.
+    pub preferred: BTreeSet<String>,
+    /// The id of another Tribune cluster that Consul's client agents were using before this server
+    /// restarted. It becomes `None` once gossip lists a server of that cluster again.
+    ///
+    /// While the field is set, this server does not advertise itself to Consul's agents. The other
+    /// cluster may only be down briefly, and the agents would end up using two clusters at once
+    /// when it returns.
+    pub awaited: Option<Uuid>,
+    /// This cluster's priority when several Tribune clusters compete to serve Consul's agents. If
+    /// the servers of this cluster announce different priorities, the highest one counts.
+    pub own_claim: Claim,
+    /// True if the gossip pool lists a server that runs Consul rather than Tribune, even one that
+    /// has failed or left.
+    pub lists_consul_server: bool,
+    /// True if a server of this cluster has seen another cluster's servers in the gossip pool, and
+    /// says so with the tag [`MET_SERVERS`]. A server that has no cluster id yet is assumed to
+    /// belong to this cluster.
+    ///
+    /// If this cluster has only just started, its leader may respond by putting it in standby (a
+    /// mode that rejects writes), because the other cluster may hold the real data.
+    pub were_met: bool,
+}
+
+/// One of the Tribune clusters in the gossip pool that could serve Consul's agents. Only one of
+/// them may do so.
+///
+/// `servers` includes failed servers, because they are expected to come back, but not those that
+/// have left.
+#[derive(Debug, Default)]
+struct Contender {
+    claim: Claim,
+    /// True if the cluster stores its data on disk. If two clusters have the same priority for
+    /// serving Consul's agents, one that stores its data on disk wins.
+    is_durable: bool,
+    servers: BTreeSet<String>,
+}
+
+impl OtherServers {
+    /// Scans the gossip pool for servers of other clusters, and works out whether one of those
+    /// clusters should serve Consul's agents instead of this one. `own_name` is the name of this
+    /// server.
+    pub fn of(members: &Members, datacenter: &str, own_name: &str) -> OtherServers {
+        let own_cluster = members.get(own_name).and_then(cluster_id_of);
+        let own_tag = members
+            .get(own_name)
+            .and_then(ClaimTag::of)
+            .unwrap_or_default();
+        let mut found = OtherServers {
+            awaited: own_tag.awaited,
+            ..OtherServers::default()
+        };
+
+        let mut contenders = SortedMap::<Uuid, Contender>::new();
+        for member in members.values().filter(|member| is_of(member, datacenter)) {
+            found.lists_consul_server |= Program::of(member).is_consul_server();
+            let cluster_and_claim = cluster_and_claim_of(member);
+            let is_awaited = cluster_and_claim.is_some_and(|(id, _)| found.awaited == Some(id));
+            // `awaited` is another Tribune cluster, which Consul's agents were using when this
+            // server last ran. That cluster may still exist, so this server does not serve those
+            // agents until it knows the cluster's state. If `member` is a server of that cluster,
+            // the state is known and the wait ends. This holds even if `member` has left.
+            if is_awaited {
+                found.awaited = None;
+            }
+            if status(member) == PoolStatus::Left {
+                continue;
+            }
+            let has_met_other_servers = member.tags.get(MET_SERVERS).is_some();
+            if has_met_other_servers {
+                found.were_met |= cluster_id_of(member).is_none_or(|id| Some(id) == own_cluster);
+            }
+            if let Some((id, claim)) = cluster_and_claim {
+                contenders.entry(id).or_default().add(member, claim);
+            }
+        }
+
+        // A gossip pool may contain several Tribune clusters (`contenders`), but only one may serve
+        // Consul's client agents. Each cluster announces a priority by gossip, and the highest
+        // wins. Look up the priority of our own cluster. It is `None` if none of our servers
+        // announces both a cluster id and a priority yet. No rival is then declared the winner on
+        // the basis of its priority.
+        let own_ranked_claim = own_cluster
+            .and_then(|id| contenders.get(&id))
+            .map(|contender| contender.claim);
+        found.own_claim = own_ranked_claim.unwrap_or(own_tag.claim);
+        let first_ranked = contenders
+            .into_iter()
+            .max_by_key(|(id, contender)| (contender.claim, contender.is_durable, *id));
+        if let Some((id, strongest)) = first_ranked
+            && Some(id) != own_cluster
+            && own_ranked_claim.is_some_and(|claim| must_yield(claim, strongest.claim))
+        {
+            found.winner = Some(id);
+            found.preferred = strongest.servers;
+        } else if let Some(id) = found.awaited {
+            // Consul's client agents were using the cluster `id` before this server restarted.
+            // Assume that they still do, and record that cluster as the one that serves them
+            // (`winner`).
+            //
+            // `preferred` should name the winner's servers, but gossip lists none. Store the
+            // cluster's id instead. That gives diagnostics something to show, and an empty set
+            // would mean that no other cluster has won.
+            found.winner = Some(id);
+            found.preferred = [id.to_string()].into();
+        }
+        found
+    }
+
+    /// True if this cluster is new, has seen another cluster's servers in the gossip pool, and its
+    /// leader has not decided yet whether to go into standby (a mode that rejects writes).
+    /// Meanwhile, this cluster must not answer Consul's agents, because they could read an empty
+    /// catalog and KV store.
+    ///
+    /// The result is always false if Consul's agents already use this cluster. Otherwise, those
+    /// agents would lose their servers as soon as a newly added server reported seeing another
+    /// cluster.
+    pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
+        // The leader of a new cluster decides whether the cluster accepts writes or goes into
+        // standby, and stores the result as `mode`. So `mode` is `None` until it has decided.
+        let has_decided = mode.is_some();
+        let has_met_other_servers = self.were_met;
+        !has_decided && has_met_other_servers && self.own_claim == Claim::None
+    }
+}
+
+/// Reads a server's cluster id and that cluster's `Claim` from the server's gossip tags. Returns
+/// `None` if either is missing.
+///
+/// A `Claim` is a priority. Of all Tribune clusters in the gossip pool, only the one with the
+/// highest priority may act as the servers of Consul's client agents.
+fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
+    let tag = ClaimTag::of(member)?;
+    Some((cluster_id_of(member)?, tag.claim))
+}
+
+/// Returns true if this cluster must leave the serving of Consul's client agents to a rival Tribune
+/// cluster. Each cluster has a priority for that role: `own_claim` is ours, and `strongest_claim`
+/// is the rival's.
+///
+/// The caller has already found that the rival ranks first, using tie-breakers if the priorities
+/// are equal. So a tie normally returns true as well. It returns false if both priorities are
+/// `Claim::None` or `Claim::Reserved`, because then neither cluster is trying to serve the agents.
+fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
+    let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
+    strongest_claim > own_claim || wants_to_serve
+}
+
+impl Contender {
+    fn add(&mut self, server: &Member, claim: Claim) {
+        self.claim = self.claim.max(claim);
+        self.is_durable |= matches!(ClusterTag::of(server), ClusterTag::Of(id) if !id.is_temporary);
+        self.servers.insert(server.name.to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_gossip::MemberStatus::{Alive, Failed, Left};
+    use tribune_gossip::{MemberStatus, NodeDescription, NodeName, Tags};
+
+    use super::*;
+    use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
+
+    /// The server `sN` of the cluster with the id N. It does not offer itself.
+    fn server(id: u8, claim: &str, status: MemberStatus) -> (NodeName, Member) {
+        let cluster = Uuid::from_u128(id.into()).to_string();
+        member(id, &[(SERVES_CONSUL, claim), ("cluster", &cluster)], status)
+    }
+
+    fn member(id: u8, tags: &[(&str, &str)], status: MemberStatus) -> (NodeName, Member) {
+        let tags = tags.iter().chain(&[("dc", "dc1")]);
+        let tags = tags
+            .map(|(name, value)| (name.to_string(), value.to_string()))
+            .collect();
+        let name = NodeName::from(format!("s{id}").as_str());
+        let description = NodeDescription {
+            name: name.clone(),
+            address: ([10, 0, 0, id], 8301).into(),
+            tags: Tags::new(&tags).unwrap(),
+            versions: [1, 5, 2, 2, 5, 4],
+        };
+        (
+            name,
+            Member {
+                description: description.into(),
+                status,
+            },
+        )
+    }
+
+    #[test]
+    fn at_most_one_of_two_clusters_leaves_the_agents_to_the_other() {
+        for (first, status, second, expected) in [
+            ("held=5", Alive, "1", [false, true]),
+            ("held=5", Alive, "ready=1", [false, true]),
+            ("held=5", Alive, "held=6", [false, true]),
+            ("held=5", Alive, "held=5", [true, false]),
+            ("held=5", Failed, "held=6", [false, true]),
+            ("held=5", Left, "1", [false, false]),
+            ("reserved", Alive, "1", [false, true]),
+            ("reserved", Alive, "ready=9", [true, false]),
+            ("reserved", Alive, "reserved", [false, false]),
+            ("1", Alive, "1", [false, false]),
+        ] {
+            let members = Members::from([server(1, first, status), server(2, second, Alive)]);
+            let yields = |name| OtherServers::of(&members, "dc1", name).winner.is_some();
+            assert_eq!(["s1", "s2"].map(yields), expected, "{members:?}");
+        }
+    }
+
+    #[test]
+    fn the_offer_of_a_server_that_keeps_no_claim_wins() {
+        let cluster = Uuid::from_u128(1).to_string();
+        for (first, second, expected) in [
+            ("1", "none", [false, true]),
+            ("1", "held=5", [false, true]),
+            ("none", "held=5", [true, false]),
+        ] {
+            let tags = [
+                (SERVES_CONSUL, first),
+                ("cluster", &cluster),
+                (ROLE, ROLE_SERVER),
+            ];
+            let members = Members::from([member(1, &tags, Alive), server(2, second, Alive)]);
+            let yields = |name| OtherServers::of(&members, "dc1", name).winner.is_some();
+            assert_eq!(["s1", "s2"].map(yields), expected, "{members:?}");
+        }
+    }
+
+    #[test]
+    fn a_restarted_server_stays_back_until_the_pool_lists_the_other_cluster() {
+        let awaiting =
+            |id, other| server(id, &format!("1 awaits={}", Uuid::from_u128(other)), Alive);
+        let yields = |members: &[_]| {
+            OtherServers::of(&members.iter().cloned().collect(), "dc1", "s2")
+                .winner
+                .is_some()
+        };
+        assert!(yields(&[awaiting(2, 1)]));
+        assert!(!yields(&[awaiting(2, 1), server(1, "held=5", Left)]));
+        assert!(
+            !yields(&[awaiting(2, 1), awaiting(1, 2)]),
+            "both cannot stay back"
+        );
+        assert!(!yields(&[awaiting(2, 2)]), "it has joined that cluster");
+    }
+
+    #[test]
+    fn a_newcomer_that_has_met_consul_holds_back_only_a_cluster_that_has_never_served() {
+        for (claim, mode, newcomer, expected) in [
+            ("1", None, Alive, true),
+            ("1", None, Failed, true),
+            ("1", None, Left, false),
+            ("1", Some(Mode::Serving), Alive, false),
+            ("ready=5", None, Alive, false),
+            ("held=5", None, Alive, false),
+            ("held=5", None, Failed, false),
+        ] {
+            let newcomer = member(2, &[(SERVES_CONSUL, "1"), (MET_SERVERS, "1")], newcomer);
+            let members = Members::from([server(1, claim, Alive), newcomer]);
+            let others = OtherServers::of(&members, "dc1", "s1");
+            assert_eq!(others.is_undecided(mode), expected, "{members:?} {mode:?}");
+        }
+    }
+}

@@ -1,0 +1,725 @@
+//! Changes of the Raft members. Nobody configures the list of servers: each one introduces itself
+//! in a `Hello` message, and the leader brings the members in line with those messages, one log
+//! entry at a time. So a lost message or a new leader only delays a change.
+//!
+//! A server is recorded twice: by its Raft id in `Members`, and as a `ServerRow` in the replicated
+//! state (the `View`). A "process" is the random id of one run of a server. It tells a restarted
+//! server from a second one that runs on a copy of the same data directory.
+
+use std::time::Duration;
+
+use tribune_ordering::CollectOrdered;
+use tribune_state::cluster_settings::{LeaveReason, ServerRow, SystemCommand};
+use tribune_state::level::Level;
+use tribune_state::{Caller, Command, View};
+
+use crate::consensus::NO_LEADER;
+use crate::consensus::members::{MemberChange, Members};
+use crate::disk_health::DiskHealth;
+use crate::effect::{Effect, Notice};
+use crate::fatal::Fatal;
+use crate::foreign_servers;
+use crate::foreign_servers::{Comparison, Refusal};
+use crate::known_servers::GONE_AFTER;
+use crate::leader::{leave, registration};
+use crate::message::{Hello, MessageBody, ServerMessage};
+use crate::processes::DuplicateVerdict;
+use crate::replica::state::ReplicaState;
+use crate::replica::{autopilot, cluster, leader_work, no_leader};
+use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
+
+/// How often a server that wants to join, or that has no leader, sends its `Hello` message to the
+/// servers that it knows.
+const HELLO_EVERY: Duration = Duration::from_millis(200);
+/// The interval at which a server compares its registration with the catalog.
+const REGISTER_EVERY: Duration = Duration::from_secs(2);
+/// The Raft id that stands for a recipient that is not known.
+const UNKNOWN_SERVER: u64 = 0;
+/// The id of a request that this server makes for itself, and whose answer it does not need.
+const OWN_REQUEST: RequestId = RequestId(0);
+
+/// Checks whether the sender of a message is a server that this one accepts. Returns false if the
+/// message must be ignored.
+pub(crate) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool {
+    let ReplicaState {
+        membership,
+        log,
+        outbox,
+        clock,
+        config,
+        ..
+    } = replica;
+    match &message.body {
+        // Always let through a `Hello` that describes its own sender. It is needed to decide
+        // whether to accept that sender's other messages.
+        MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
+        // The sender has sent this server's own `Hello` back to it. A server does that when it
+        // believes that this server belongs to a different cluster, and wants an up-to-date `Hello`
+        // to check that. Always reply, because either server may have outdated information about
+        // the other.
+        MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
+            if let Some(own_hello) = membership.hello() {
+                outbox.send(
+                    message.from,
+                    MessageBody::Hello(Box::new(own_hello.clone())),
+                );
+            }
+            false
+        }
+        _ if membership.is_foreign(message.from, log.view(), log.members()) => {
+            // The sender's last `Hello` says that it is not in this cluster, so its message is
+            // dropped. But either server may have outdated information about the other. So, from
+            // time to time, send it two messages: this server's `Hello`, and its own last `Hello`.
+            // A server that gets its own `Hello` back replies with an up-to-date one.
+            if let Some(hellos) = membership.ignore(message.from, clock.now()) {
+                for hello in hellos {
+                    outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
+                }
+            }
+            false
+        }
+        _ => membership.hear(message, clock.now()),
+    }
+}
+
+/// Processes a `Hello` message, which describes a server. It comes either from that server or from
+/// a member that has passed it on.
+///
+/// # Errors
+/// Fails if the message shows that this server has outdated data and must stop.
+pub(crate) fn receive(
+    replica: &mut ReplicaState,
+    from: u64,
+    hello: Hello,
+    effects: &mut Vec<Effect>,
+) -> Result<(), Fatal> {
+    let Some(own_hello) = replica.membership.hello() else {
+        return Ok(());
+    };
+    let id = hello.server.raft_id;
+    let leader = replica.log.consensus.leader();
+    let has_leader = leader != NO_LEADER;
+    // The message is direct if it comes from the server that it describes.
+    let is_direct = from == id;
+    let now = replica.clock.now();
+    if id == own_hello.server.raft_id {
+        let address = own_hello.server.address.clone();
+        if is_direct && hello.process != own_hello.process {
+            foreign_servers::compare_copies(own_hello, &hello)?;
+            refuse_other(replica, &hello, Refusal::Copied { address }, effects);
+        }
+        return Ok(());
+    }
+
+    let cluster_sizes = [
+        cluster::own_servers(replica),
+        cluster::servers_of(replica, hello.cluster_id),
+    ];
+    let comparison = foreign_servers::compare(own_hello, &hello, cluster_sizes);
+    if is_direct {
+        // Remember which cluster the sender belongs to, even if the sender is refused below. This
+        // server needs that to recognize and drop later messages from servers of other clusters.
+        replica.membership.met.meet(&hello, now);
+    }
+    match comparison {
+        Comparison::Same => {}
+        Comparison::Refused(refusal) => {
+            refuse_other(replica, &hello, refusal, effects);
+            return Ok(());
+        }
+        // The `Hello` message describes a server of a cluster that an operator has rebuilt without
+        // this server. Normally this server would stop, because its data is outdated. But its own
+        // cluster still has a leader, and clients may be using it. So keep running, and refuse to
+        // accept the other server as a member.
+        Comparison::Outdated(_) if has_leader => {
+            refuse_other(replica, &hello, Refusal::Divided, effects);
+            return Ok(());
+        }
+        Comparison::Outdated(fatal) => return Err(fatal),
+    }
+    if is_removed(replica, id) {
+        refuse_other(replica, &hello, Refusal::Removed, effects);
+        return Ok(());
+    }
+    let stored_row = replica.log.view().server(id);
+    let has_old_data = stored_row.is_some_and(|row| hello.server.boot_count < row.boot_count);
+    // A server that reports fewer starts (`boot_count`) than the cluster has recorded runs on an
+    // old copy of its data. Refuse it only if it sent the `Hello` itself. A `Hello` that another
+    // server has forwarded may simply date from before the latest restart.
+    if is_direct && has_old_data {
+        refuse_other(replica, &hello, Refusal::OldData, effects);
+        return Ok(());
+    }
+
+    let is_recorded_member =
+        stored_row == Some(&hello.server) && replica.log.members().contains(id);
+    // Two server processes can claim the same Raft id, for example if a data directory was copied.
+    // `introduce` decides whether the process that `hello` describes may use the id. If so,
+    // `accept` below stores `hello`, which is needed later to connect to that server and to add it
+    // as a Raft member.
+    let is_accepted = replica
+        .membership
+        .processes
+        .introduce(&hello, is_direct, now);
+    if !is_accepted {
+        return Ok(());
+    }
+    replica.membership.accept(hello.clone(), now);
+    // Only the leader can add or update a member, so a follower forwards the other server's `Hello`
+    // to the leader.
+    if !is_recorded_member && replica.log.follows() && id != leader {
+        replica
+            .outbox
+            .send(leader, MessageBody::Hello(Box::new(hello)));
+    }
+    Ok(())
+}
+
+/// Records that this server refuses to let the server that `hello` describes take part in its
+/// cluster. Notifies the operator, unless the same refusal was already recorded.
+fn refuse_other(
+    replica: &mut ReplicaState,
+    hello: &Hello,
+    refusal: Refusal,
+    effects: &mut Vec<Effect>,
+) {
+    let is_new = replica
+        .membership
+        .refused
+        .record(hello, &refusal, replica.clock.now());
+    if is_new {
+        let server = Box::new(hello.server.clone());
+        effects.push(Effect::Notice(Notice::Refused {
+            server,
+            why: refusal,
+        }));
+    }
+}
+
+/// Handles a message in which another server refuses to let this one into the cluster. `process` is
+/// the random id of the process that was refused. If it is not this process's id, for example after
+/// a restart, the message is ignored.
+///
+/// # Errors
+/// Fails if this server runs on an outdated copy of its data directory, and so must stop.
+pub(crate) fn refused(
+    replica: &mut ReplicaState,
+    process: u64,
+    refusal: Refusal,
+    effects: &mut Vec<Effect>,
+) -> Result<(), Fatal> {
+    if process != replica.requests.forwarding.process() {
+        return Ok(());
+    }
+    if refusal == Refusal::OldData {
+        return Err(Fatal::OldData);
+    }
+    replica.membership.refused_at = replica.clock.now();
+    if replica.membership.refused_by.as_ref() != Some(&refusal) {
+        if refusal == Refusal::Removed {
+            // A removed server stops taking part in Raft, so that it does not disturb the others.
+            replica.membership.is_removed = true;
+            replica.log.consensus.forget_leader();
+        }
+        replica.membership.refused_by = Some(refusal.clone());
+        effects.push(Effect::Notice(Notice::CannotJoin(refusal)));
+    }
+    Ok(())
+}
+
+/// Resolves the cases in which a known Raft id is being used from a second address. If the server
+/// has simply moved there, the new address is accepted. If a second server runs on a copy of the
+/// data directory, it is refused.
+///
+/// Also resends all recent `Refuse` messages, in case they were lost.
+fn resolve_duplicate_processes(
+    replica: &mut ReplicaState,
+    now: Duration,
+    effects: &mut Vec<Effect>,
+) {
+    for duplicate in replica.membership.processes.decide(now) {
+        match duplicate {
+            // The server has moved. Keep its `Hello` message, because that is the only source of
+            // the new address until the leader writes it to the replicated state. If the leader
+            // itself has moved, this server needs the address just to reach it.
+            DuplicateVerdict::Moved(hello) => {
+                let is_direct = true;
+                replica
+                    .membership
+                    .processes
+                    .introduce(&hello, is_direct, now);
+                replica.membership.accept(hello, now);
+            }
+            DuplicateVerdict::Copy(hello, address) => {
+                refuse_other(replica, &hello, Refusal::Copied { address }, effects);
+            }
+        }
+    }
+    for (to, body) in replica.membership.refused.refusals(now) {
+        replica.outbox.send(to, body);
+    }
+}
+
+/// Does the periodic membership work: sends this server's `Hello` message to other servers, and
+/// changes the Raft members if that is due.
+///
+/// # Errors
+/// Fails if this server must drop its data and join another cluster, or if the `raft` crate refuses
+/// to start a cluster.
+pub(crate) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
+    let now = replica.clock.now();
+    let view = replica.log.view().clone();
+    let members = replica.log.members().clone();
+    let own_id = replica.config.id;
+    resolve_duplicate_processes(replica, now, effects);
+
+    let has_leader = replica.log.consensus.leader() != NO_LEADER;
+    let wanted_cluster = cluster::wanted(replica, &members);
+    if let Some(hello) = replica
+        .membership
+        .tick(now, &view, &members, has_leader, wanted_cluster)
+    {
+        let process = hello.process;
+        let body = MessageBody::Hello(Box::new(hello.clone()));
+        effects.push(Effect::Introduce(ServerMessage {
+            from: own_id,
+            process,
+            to: UNKNOWN_SERVER,
+            body,
+        }));
+    }
+
+    let gossip_tag = cluster::tag(replica, &members);
+    // Both calls fail if this server must drop its data and join another cluster.
+    cluster::give_way(replica, &members, gossip_tag)?;
+    cluster::give_up_forming(replica, &members)?;
+
+    // A server that has no data yet may start a new cluster. `obstacle` is the reason, if any, why
+    // it must not do so at present.
+    let obstacle = cluster::obstacle(replica, &members);
+    // Do not start a cluster once a leader is known. This server then belongs to that leader's
+    // cluster, even though `members` stays empty until the leader's snapshot has arrived.
+    let has_no_cluster = members.is_empty() && !has_leader;
+    let may_start_cluster =
+        has_no_cluster && obstacle.is_none() && replica.membership.starts_cluster();
+    if may_start_cluster && !replica.log.consensus.is_writing() {
+        replica.log.consensus.start_cluster()?;
+    }
+    introduce_to_known_servers(replica, &members, has_leader, now);
+
+    // Manage the Raft members as soon as this server has won the election, without waiting for
+    // `role.is_leader`. In a new cluster, that flag stays false until all expected servers are
+    // members, and it is the code below that adds them.
+    if replica.log.consensus.is_elected() && replica.log.applied_own_term() {
+        autopilot::watch(replica, &members);
+        change_members(replica, &members, now, effects);
+    } else {
+        replica.leadership.health.forget();
+    }
+
+    report_failures(replica, &view, &members, now, effects);
+    if let Some(servers) = replica.membership.connections(now, &view, &members) {
+        effects.push(Effect::Connect(servers));
+    }
+    if let Some(names) = replica.membership.published.changed_names(&view, &members) {
+        effects.push(Effect::Members(names));
+    }
+    no_leader::publish(replica, &members, gossip_tag, obstacle, effects);
+    register(replica, now, effects);
+    Ok(())
+}
+
+/// Regularly sends this server's `Hello` message to the servers that it knows. It does so while it
+/// is not yet a Raft member, and also while it is a member but has no leader.
+///
+/// In the second case, the message tells new servers, which have no data yet, that the cluster
+/// still exists. They then keep trying to join it.
+fn introduce_to_known_servers(
+    replica: &mut ReplicaState,
+    members: &Members,
+    has_leader: bool,
+    now: Duration,
+) {
+    let is_member = members.contains(replica.config.id);
+    if is_member && has_leader {
+        return;
+    }
+    if replica.membership.is_removed || now < replica.membership.introduced_at + HELLO_EVERY {
+        return;
+    }
+    replica.membership.introduced_at = now;
+    let Some(hello) = replica.membership.hello() else {
+        return;
+    };
+    let voters: &[u64] = if is_member { &[] } else { &members.voters };
+    let recipients = replica
+        .membership
+        .known()
+        .chain(voters.iter().copied())
+        .collect_set();
+    for to in recipients {
+        replica
+            .outbox
+            .send(to, MessageBody::Hello(Box::new(hello.clone())));
+    }
+}
+
+/// Returns the status of every member, as this server knows it.
+pub(crate) fn status(replica: &ReplicaState) -> Vec<MemberStatus> {
+    let members = replica.log.members();
+    members
+        .voters
+        .iter()
+        .chain(&members.learners)
+        .filter_map(|id| member_status(replica, *id))
+        .collect()
+}
+
+/// Returns the status of one member, or `None` if it has left or has no row in the state yet.
+fn member_status(replica: &ReplicaState, id: u64) -> Option<MemberStatus> {
+    let view = replica.log.view();
+    if view.left_server(id).is_some() {
+        return None;
+    }
+    let is_own = id == replica.config.id;
+    let server = match view.server(id) {
+        Some(row) => row,
+        // In a new cluster, this server's row has not been written to the replicated state yet. Use
+        // the description from its own `Hello` message instead.
+        None if is_own => &replica.membership.hello()?.server,
+        None => return None,
+    };
+
+    let now = replica.clock.now();
+    let contact_at = if is_own {
+        Some(now)
+    } else {
+        autopilot::contact_at(replica, id)
+    };
+    let stable_time = if replica.role.is_leader {
+        replica.leadership.health.stable_time(id, now)
+    } else {
+        None
+    };
+    let consensus = &replica.log.consensus;
+    Some(MemberStatus {
+        server: server.clone(),
+        is_voter: consensus.members().is_voter(id),
+        is_leader: id == consensus.leader(),
+        last: consensus.last_index_of(id),
+        is_alive: autopilot::is_responsive(replica, id, now),
+        silence_ms: whole_ms(now.saturating_sub(contact_at.unwrap_or_default())),
+        stable_ms: stable_time.map(whole_ms),
+    })
+}
+
+fn whole_ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Makes a new leader's first writes, in the same order as Consul: any initial cluster settings
+/// that are missing, and then the leader's own entry in the catalog.
+pub(crate) fn begin_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
+    let members = replica.log.members().clone();
+    change_members(replica, &members, replica.clock.now(), effects);
+    cluster::stand_by_if_new(replica);
+    if let Some(registration) = replica.config.own.clone() {
+        let (leader, context) = replica.leader_context();
+        leader.register(context, &registration);
+    }
+    replica.leadership.tasks.state.registered_through = replica.log.consensus.last_index();
+}
+
+/// Updates the Raft members on the leader: adds servers that have asked to join, promotes learners
+/// to voters, and removes servers that are leaving.
+fn change_members(
+    replica: &mut ReplicaState,
+    members: &Members,
+    now: Duration,
+    effects: &mut Vec<Effect>,
+) {
+    let view = replica.log.view().clone();
+    let mut rows_to_write = changed_rows(replica, members, &view);
+    let mut refused = Vec::new();
+    if !replica.log.consensus.is_changing_members() {
+        rows_to_write.extend(propose_member_changes(
+            replica,
+            members,
+            &view,
+            now,
+            &mut refused,
+        ));
+    }
+
+    let mut commands = Vec::new();
+    for row in rows_to_write {
+        commands.push(Command::System(SystemCommand::PutServer(Box::new(row))));
+    }
+    for row in former_servers(replica, members) {
+        commands.extend(registration::removal(&view, row));
+    }
+    if replica.role.is_leader {
+        let ids = members.voters.iter().chain(&members.learners).copied();
+        let responsive = ids
+            .filter(|id| autopilot::is_responsive(replica, *id, now))
+            .collect_set();
+        replica.leadership.tasks.state.running = responsive;
+        commands.append(&mut autopilot::commands(replica));
+    }
+    let (leader, context) = replica.leader_context();
+    leader.propose_own(context, commands);
+    for (hello, refusal) in refused {
+        refuse_other(replica, &hello, refusal, effects);
+    }
+}
+
+/// Proposes the changes of the Raft members that are due, together in one log entry. Returns the
+/// rows of the servers that it adds, and appends the servers that may not join to `refused`.
+fn propose_member_changes(
+    replica: &mut ReplicaState,
+    members: &Members,
+    view: &View,
+    now: Duration,
+    refused: &mut Vec<(Hello, Refusal)>,
+) -> Vec<ServerRow> {
+    let mut changes = autopilot::promotions(replica, members, now);
+    let mut added = Vec::new();
+    let level = autopilot::level(replica);
+    for hello in replica.membership.newcomers(members) {
+        match judge_newcomer(replica, members, view, hello, level, now) {
+            JoinVerdict::Ignore => {}
+            JoinVerdict::Refuse(refusal) => refused.push((hello.clone(), refusal)),
+            JoinVerdict::Add { replaced } => {
+                for member in replaced {
+                    changes.push((member.raft_id, MemberChange::Remove));
+                }
+                added.push(hello.server.clone());
+                changes.push((hello.server.raft_id, MemberChange::AddLearner));
+            }
+        }
+    }
+    if changes.is_empty() {
+        let removable = leaving_member(replica, members, now)
+            .or_else(|| autopilot::dead_member(replica, members, now));
+        if let Some(id) = removable {
+            changes.push((id, MemberChange::Remove));
+        }
+    }
+    // Raise the data format even if no member changes, as after an upgrade of all servers.
+    autopilot::raise_level(replica, members, &added);
+
+    // The caller writes the returned records of the new servers to the replicated state. Writing
+    // such a record deletes the record of any old server with the same name, address or node id.
+    // That must not happen before Raft removes the old server. So return no records unless Raft has
+    // accepted the membership change.
+    let is_proposed = !changes.is_empty() && replica.log.consensus.propose_members(&changes);
+    if is_proposed { added } else { Vec::new() }
+}
+
+/// What the leader does with a server that is not a member and has asked to join.
+enum JoinVerdict<'a> {
+    /// Add the server, and remove the members whose place it takes.
+    Add {
+        replaced: Vec<&'a ServerRow>,
+    },
+    /// Neither add nor refuse the server for now.
+    Ignore,
+    Refuse(Refusal),
+}
+
+/// Decides whether the server that `hello` describes becomes a member. `level` is the version of
+/// the data format that it must support.
+fn judge_newcomer<'a>(
+    replica: &ReplicaState,
+    members: &Members,
+    view: &'a View,
+    hello: &Hello,
+    level: Level,
+    now: Duration,
+) -> JoinVerdict<'a> {
+    let newcomer = &hello.server;
+    if !may_join(view, hello) {
+        return JoinVerdict::Ignore;
+    }
+    let is_from_unformed_cluster = hello.is_member && hello.cluster_id.is_nil();
+    if is_from_unformed_cluster && !view.system().cluster_id.is_nil() {
+        return JoinVerdict::Refuse(Refusal::Unformed);
+    }
+    if newcomer.level < level {
+        return JoinVerdict::Refuse(Refusal::OldVersion);
+    }
+
+    // A server whose data was deleted comes back with another Raft id, and replaces its former
+    // self. A member that is still running is never replaced.
+    let replaced: Vec<&ServerRow> = view
+        .servers()
+        .filter(|row| row.conflicts(newcomer) && members.contains(row.raft_id))
+        .collect();
+    let running = replaced
+        .iter()
+        .find(|member| autopilot::is_running(replica, member.raft_id, now));
+    let Some(running) = running else {
+        return JoinVerdict::Add { replaced };
+    };
+    if replica
+        .membership
+        .runs_beside(running.raft_id, newcomer.raft_id)
+    {
+        JoinVerdict::Refuse(Refusal::in_use(running, newcomer))
+    } else {
+        // The joining server has the name, address or node id of a member that still seems to be
+        // running. It may be that member, just restarted without its data, so wait instead of
+        // refusing it.
+        JoinVerdict::Ignore
+    }
+}
+
+/// Returns the server records that need updating, because a member's `Hello` message describes it
+/// differently than the replicated state does.
+fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
+    let mut rows: Vec<ServerRow> = Vec::new();
+    if let Some(hello) = replica.membership.hello()
+        && view.server(hello.server.raft_id) != Some(&hello.server)
+    {
+        rows.push(hello.server.clone());
+    }
+    for hello in replica.membership.introduced() {
+        let row = &hello.server;
+        let needs_update =
+            view.server(row.raft_id) != Some(row) || view.left_server(row.raft_id).is_some();
+        if members.contains(row.raft_id) && needs_update && may_join(view, hello) {
+            rows.push(row.clone());
+        }
+    }
+    rows
+}
+
+/// On the leader, notifies the operator when a member stops responding, responds again, or reports
+/// a bad disk. Each change is reported once.
+fn report_failures(
+    replica: &mut ReplicaState,
+    view: &View,
+    members: &Members,
+    now: Duration,
+    effects: &mut Vec<Effect>,
+) {
+    if !replica.role.is_leader {
+        replica.leadership.health.failed.clear();
+        replica.leadership.health.bad_disks.clear();
+        return;
+    }
+    // Right after an election, do not warn the operator about unresponsive servers. They have not
+    // had time to respond to the new leader yet.
+    let may_report = replica.requests.forwarding.leader_age(now) >= GONE_AFTER;
+    let others = view
+        .servers()
+        .filter(|row| row.raft_id != replica.config.id);
+    for row in others.filter(|row| members.contains(row.raft_id)) {
+        let disk = replica.leadership.tasks.pool.disk(row);
+        let reported = &mut replica.leadership.health.bad_disks;
+        if disk == DiskHealth::Good {
+            reported.remove(&row.raft_id);
+        } else {
+            let is_new = reported.insert(row.raft_id);
+            if is_new {
+                effects.push(Effect::Notice(Notice::BadDisk(Box::new(row.clone()), disk)));
+            }
+        }
+
+        let is_alive = autopilot::is_responsive(replica, row.raft_id, now);
+        let failed = &mut replica.leadership.health.failed;
+        if is_alive {
+            let had_failed = failed.remove(&row.raft_id);
+            if had_failed {
+                effects.push(Effect::Notice(Notice::Returned(Box::new(row.clone()))));
+            }
+        } else if may_report {
+            let is_new = failed.insert(row.raft_id);
+            if is_new {
+                effects.push(Effect::Notice(Notice::Failed(Box::new(row.clone()))));
+            }
+        }
+    }
+}
+
+/// Returns a member that has left and can be removed without losing the majority. The leader never
+/// picks itself: it first hands over its leadership.
+fn leaving_member(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
+    let running = &replica.leadership.tasks.state.running;
+    let ids = members.voters.iter().chain(&members.learners).copied();
+    ids.filter(|id| has_left(replica, *id, now) && *id != replica.config.id)
+        .find(|id| leave::works_without(members, running, *id).is_ok())
+}
+
+/// True if the server with this Raft id has left the cluster, and has not come back since.
+fn has_left(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+    let Some(departure) = replica.log.view().left_server(id) else {
+        return false;
+    };
+    let process = replica.membership.processes.heard(id, now);
+    let is_back = process.is_some_and(|process| departure.may_return(process));
+    !is_back
+}
+
+/// True if the server that sent `hello` may join the cluster. A server that an operator has removed
+/// may not. One that left by shutting down may rejoin only after it has restarted.
+fn may_join(view: &View, hello: &Hello) -> bool {
+    let departure = view.left_server(hello.server.raft_id);
+    departure.is_none_or(|departure| departure.may_return(hello.process))
+}
+
+/// True if an operator has removed the server with this Raft id from the cluster.
+pub(crate) fn is_removed(replica: &ReplicaState, id: u64) -> bool {
+    let departure = replica.log.view().left_server(id);
+    departure.is_some_and(|departure| departure.reason == LeaveReason::Removed)
+        && !replica.log.members().contains(id)
+}
+
+/// Returns the servers that still have a row in the state, but are neither members nor joining.
+fn former_servers<'a>(
+    replica: &'a ReplicaState,
+    members: &'a Members,
+) -> impl Iterator<Item = &'a ServerRow> {
+    let is_settled = !replica.log.consensus.is_changing_members();
+    let view = replica.log.view();
+    view.servers().filter(move |row| {
+        is_settled && !members.contains(row.raft_id) && !is_joining(replica, row.raft_id)
+    })
+}
+
+/// True if the server with this Raft id has introduced itself and is allowed to join.
+fn is_joining(replica: &ReplicaState, id: u64) -> bool {
+    let view = replica.log.view();
+    let mut introduced = replica.membership.introduced();
+    introduced.any(|hello| hello.server.raft_id == id && may_join(view, hello))
+}
+
+/// Registers this follower in the catalog if its registration is missing or outdated. A server that
+/// is leaving or has left the cluster does not register.
+fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
+    let is_due = replica
+        .membership
+        .registered_at
+        .is_none_or(|at| now >= at + REGISTER_EVERY);
+    if !is_due || !replica.log.follows() || replica.membership.is_leaving {
+        return;
+    }
+    if !replica.log.members().contains(replica.config.id) {
+        return;
+    }
+    replica.membership.registered_at = Some(now);
+    let Some(registration) = &replica.config.own else {
+        return;
+    };
+    for command in registration::own_registration(replica.log.view(), registration) {
+        let work = LeaderWork::Write(
+            command,
+            Write {
+                caller: Caller::Server,
+                ..Write::default()
+            },
+        );
+        let origin = None;
+        leader_work::request(replica, OWN_REQUEST, work, origin, effects);
+    }
+}

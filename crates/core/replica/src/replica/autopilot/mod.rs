@@ -1,0 +1,350 @@
+//! Autopilot: the leader watches the health of the members, gives new ones their vote, and removes
+//! those that are gone. It also raises the level once every member supports a higher one.
+//!
+//! The *level* is the newest data format that the cluster may write. A *learner* is a member that
+//! receives the log but does not vote yet. `Hello` is the message in which a server describes
+//! itself.
+//!
+//! A member is *running* if any message came lately, *responsive* if it lately answered the leader,
+//! and *gone* if it has not answered for `REMOVE_AFTER`. The autopilot settings and the feature
+//! gates are stored in the state. A new cluster takes both from its first leader's configuration.
+
+pub(super) mod members;
+
+use std::time::Duration;
+
+use tribune_state::cluster_settings::{
+    AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, LeaveReason, ServerRow,
+    SystemCommand,
+};
+use tribune_state::level::{LEVEL_ACL, LEVEL_GATES, LEVEL_MAX, LEVEL_OPERATOR, Level};
+use tribune_state::{Command, Index};
+
+use super::state::ReplicaState;
+use crate::consensus::members::{MemberChange, Members};
+use crate::consensus::message::RaftMessage;
+use crate::disk_health::DiskHealth;
+use crate::known_servers::GONE_AFTER;
+use crate::leader::Leader;
+
+/// The interval between the health checks that can mark a member as unhealthy. Checking more often
+/// would let a single late message make a member unhealthy too easily.
+const HEALTH_EVERY: Duration = Duration::from_secs(1);
+/// A server that is silent for this time is removed, if another one has replaced it.
+const REMOVE_AFTER: Duration = Duration::from_secs(60);
+/// Autopilot does not remove a voter if fewer than this number, or fewer than `bootstrap_expect`,
+/// would be left running. The setting `min_quorum` overrides both limits.
+const VOTERS_MIN: usize = 3;
+const MIN_QUORUM_UNSET: usize = 0;
+/// A server that has left is listed for this time: 72 hours, as in Consul.
+const LEFT_KEPT_MS: u64 = 72 * 3_600_000;
+/// The check-and-set index with which a write takes effect only if there is no value yet.
+const ONLY_IF_UNSET: Option<Index> = Some(Index(0));
+
+fn settings(replica: &ReplicaState) -> AutopilotSettings {
+    replica
+        .log
+        .view()
+        .autopilot()
+        .unwrap_or(&replica.config.autopilot)
+        .clone()
+}
+
+/// True if the server with this Raft id is this server, or has recently sent any message.
+pub(super) fn is_running(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+    id == replica.config.id || replica.membership.is_alive(id, now)
+}
+
+/// True if the server with this Raft id is this server, or has recently been in contact. A leader
+/// counts only responses to its own messages, because a member behind a firewall may still be able
+/// to send although it receives no entries.
+pub(super) fn is_responsive(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+    id == replica.config.id || contact_at(replica, id).is_some_and(|at| now < at + GONE_AFTER)
+}
+
+/// The time at which a member last responded to this leader. On a server that does not lead, it is
+/// the time of the member's last message of any kind.
+pub(super) fn contact_at(replica: &ReplicaState, id: u64) -> Option<Duration> {
+    match replica.leadership.health.answered_at.get(&id) {
+        Some(answered_at) => *answered_at,
+        None => replica.membership.heard_at(id),
+    }
+}
+
+/// Records the time if a Raft message is a member's response to this leader. Heartbeat responses
+/// count too, so a follower stays in contact while it fetches a snapshot.
+pub(super) fn record_answer(replica: &mut ReplicaState, from: u64, message: &RaftMessage) {
+    if message.kind.is_answer_to_leader()
+        && message.term == replica.log.consensus.term()
+        && let Some(answered_at) = replica.leadership.health.answered_at.get_mut(&from)
+    {
+        *answered_at = Some(replica.clock.now());
+    }
+}
+
+/// Starts tracking the responses of new members, and forgets former members.
+pub(super) fn watch(replica: &mut ReplicaState, members: &Members) {
+    let answered_at = &mut replica.leadership.health.answered_at;
+    answered_at.retain(|id, _| members.contains(*id));
+    for id in members.voters.iter().chain(&members.learners) {
+        answered_at
+            .entry(*id)
+            .or_insert_with(|| replica.membership.heard_at(*id));
+    }
+}
+
+fn is_healthy(
+    replica: &ReplicaState,
+    settings: &AutopilotSettings,
+    id: u64,
+    now: Duration,
+) -> bool {
+    let is_own = id == replica.config.id;
+    let contact_at = contact_at(replica, id).unwrap_or_default();
+    // A follower is always silent between two heartbeats, so that interval is added to the limit.
+    let silence_max = settings.last_contact_threshold + replica.clock.heartbeat_interval();
+    let meets_contact_threshold = is_own || now.saturating_sub(contact_at) <= silence_max;
+    // An operator can set `last_contact_threshold`, the time for which a server may be silent, to a
+    // very high value. So also require `is_responsive`, which has a fixed time limit.
+    is_responsive(replica, id, now)
+        && meets_contact_threshold
+        && replica
+            .log
+            .consensus
+            .has_entries(id, settings.max_trailing_logs)
+        && has_good_disk(replica, id)
+}
+
+/// True unless a server reports a problem with its disk.
+pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
+    if id == replica.config.id {
+        return replica.log.disk.health() == DiskHealth::Good;
+    }
+    let row = replica.log.view().server(id);
+    row.is_none_or(|row| replica.leadership.tasks.pool.disk(row) == DiskHealth::Good)
+}
+
+/// True unless the server `id` gossips that its disk is full, almost full or unwritable.
+///
+/// The leader uses this to choose another server to hand the leadership to. It is not meant for
+/// this server's own id, because it looks only at gossip and not at the local disk.
+pub(super) fn has_disk_space(replica: &ReplicaState, id: u64) -> bool {
+    let disk = replica
+        .log
+        .view()
+        .server(id)
+        .map(|row| replica.leadership.tasks.pool.disk(row));
+    !matches!(
+        disk,
+        Some(DiskHealth::AlmostFull | DiskHealth::Full | DiskHealth::Unwritable)
+    )
+}
+
+/// Records the health of the members, and returns the learners that get their vote now.
+pub(super) fn promotions(
+    replica: &mut ReplicaState,
+    members: &Members,
+    now: Duration,
+) -> Vec<(u64, MemberChange)> {
+    let settings = settings(replica);
+    let is_formed = replica.membership.is_formed(replica.log.view(), members);
+    // While a new cluster is forming, learners are promoted without the stabilization time.
+    let stable_time_min = if is_formed {
+        settings.server_stabilization_time
+    } else {
+        Duration::ZERO
+    };
+    let is_check_due = now >= replica.leadership.health.checked_at + HEALTH_EVERY;
+    if is_check_due {
+        replica.leadership.health.checked_at = now;
+    }
+    let mut promotions = Vec::new();
+    for id in members.voters.iter().chain(&members.learners) {
+        let is_healthy = is_healthy(replica, &settings, *id, now);
+        // Good health is recorded at once, but bad health only once per `HEALTH_EVERY`.
+        if is_healthy || is_check_due {
+            replica.leadership.health.record(*id, now, is_healthy);
+        }
+        if !is_healthy || !members.learners.contains(id) {
+            continue;
+        }
+        let stable_time = replica.leadership.health.stable_time(*id, now);
+        if stable_time.is_some_and(|time| time >= stable_time_min) {
+            promotions.push((*id, MemberChange::Promote));
+        }
+    }
+    promotions
+}
+
+/// Returns a dead member that autopilot may remove. The member must have been gone for a long time,
+/// and the cluster must still have the required number of voters without it.
+pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
+    let settings = settings(replica);
+    let bootstrap_expect = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
+    let voters_min = match usize::try_from(settings.min_quorum).ok()? {
+        MIN_QUORUM_UNSET => bootstrap_expect.max(VOTERS_MIN),
+        min_quorum => min_quorum,
+    };
+    // Followers do not hear from each other, so a new leader cannot tell how long a member has been
+    // silent. It first watches the members for `REMOVE_AFTER`.
+    if !settings.cleanup_dead_servers || replica.requests.forwarding.leader_age(now) < REMOVE_AFTER
+    {
+        return None;
+    }
+
+    let mut gone_voters = members
+        .voters
+        .iter()
+        .filter(|id| is_gone(replica, **id, now));
+    if let Some(voter) = gone_voters.next() {
+        let gone_count = 1 + gone_voters.count();
+        let running_count = members.voters.len() - gone_count;
+        if running_count >= voters_min {
+            return Some(*voter);
+        }
+    }
+    // Remove an unresponsive learner only if it has also stopped sending messages of any kind. If
+    // it still sent `Hello` messages to ask to join, it would be added again at once.
+    members
+        .learners
+        .iter()
+        .copied()
+        .find(|id| is_gone(replica, *id, now) && is_long_ago(replica.membership.heard_at(*id), now))
+}
+
+/// True if another member has not responded for `REMOVE_AFTER`.
+fn is_gone(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+    id != replica.config.id && is_long_ago(contact_at(replica, id), now)
+}
+
+/// True if a member's last contact was at least `REMOVE_AFTER` ago. A member that was never in
+/// contact counts as silent since this server started.
+fn is_long_ago(contact_at: Option<Duration>, now: Duration) -> bool {
+    now >= contact_at.unwrap_or_default() + REMOVE_AFTER
+}
+
+/// Upgrades the cluster to the newest data format that all members and all `added` servers support.
+///
+/// Call this only while no membership change is under way, and before proposing to add the `added`
+/// servers. That way, a new cluster chooses its format before it gains a second member or accepts a
+/// write.
+pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
+    if level(replica) >= LEVEL_MAX {
+        return;
+    }
+    let expected = replica
+        .membership
+        .hello()
+        .map_or(0, |hello| hello.bootstrap_expect);
+    let server_count = members.voters.len() + members.learners.len() + added.len();
+    // Do not enable a newer data format while a new cluster still waits for an expected server.
+    // That server may run an older version that cannot read the format.
+    let has_expected_servers = !added.is_empty() && server_count >= expected as usize;
+    // A newly created cluster must not upgrade its data format while it still waits for some of its
+    // `bootstrap_expect` servers, because they might be too old to read the new format. The server
+    // that wins the election sets `role.is_leader`, and begins to accept writes, only once all
+    // expected voters have joined. So if that flag is set, no server is missing.
+    let accepts_writes = replica.role.is_leader;
+    let knows_all_servers = accepts_writes || has_expected_servers;
+    let Some(common) = common_level(replica, members, added) else {
+        return;
+    };
+    if !knows_all_servers || common <= level(replica) {
+        return;
+    }
+
+    // The command proposed below upgrades the cluster's data format. Let the leader accept writes
+    // in the new format without waiting for that command to be applied. This is safe, because those
+    // writes come after the command in the log. Skip this step if the server has only just been
+    // elected and does not accept writes yet.
+    if accepts_writes {
+        replica.leadership.tasks.state.level = common;
+    }
+    let (leader, context) = replica.leader_context();
+    leader.propose_own(context, vec![Command::System(SystemCommand::Level(common))]);
+}
+
+/// Returns the maintenance commands that are due. They write the cluster's initial settings, forget
+/// servers that left long ago, create the built-in ACL objects, and remove expired tokens.
+pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
+    let mut commands = Vec::new();
+    let view = replica.log.view();
+    if level(replica) >= LEVEL_OPERATOR && view.autopilot().is_none() {
+        let settings = replica.config.autopilot.clone();
+        let set = AutopilotSet {
+            settings,
+            cas: ONLY_IF_UNSET,
+        };
+        commands.push(Command::System(SystemCommand::Autopilot(Box::new(set))));
+    }
+    if level(replica) >= LEVEL_GATES && view.feature_gates().is_none() {
+        let gates = replica.config.feature_gates.clone();
+        let set = FeatureGatesSet {
+            gates,
+            source: GateSource::Bootstrap,
+            cas: ONLY_IF_UNSET,
+        };
+        commands.push(Command::System(SystemCommand::FeatureGates(Box::new(set))));
+    }
+    let running_ms = view.system().running_ms();
+    for departed in view.left_servers() {
+        if departed.since_ms + LEFT_KEPT_MS < running_ms {
+            let raft_id = departed.server.raft_id;
+            let prune = SystemCommand::Leave {
+                raft_id,
+                reason: LeaveReason::Pruned,
+            };
+            commands.push(Command::System(prune));
+        }
+    }
+    let settings = &replica.config.acl.settings;
+    // Create any missing built-in ACL objects, and remove expired tokens. Skip that while a disk
+    // problem keeps the log from being written.
+    if settings.is_enabled && level(replica) >= LEVEL_ACL && !replica.disk_space().is_blocked() {
+        let Leader { state, writes, .. } = &mut replica.leadership.tasks;
+        commands.extend(
+            state
+                .acl
+                .tick(&replica.clock, view, settings, &mut writes.admission),
+        );
+    }
+    commands
+}
+
+/// The newest data format that all members and all `added` servers support. Returns `None` if it is
+/// not yet known what one of the members supports.
+fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) -> Option<Level> {
+    let ids = members.voters.iter().chain(&members.learners);
+    let member_levels = ids.map(|id| member_level(replica, *id));
+    let added_levels = added.iter().map(|row| Some(row.level));
+    // Find the newest data format that every server can read. `None` sorts before every `Some`, so
+    // the minimum is `None` if that is unknown for any member.
+    let lowest = member_levels.chain(added_levels).min().flatten()?;
+    Some(lowest.min(LEVEL_MAX))
+}
+
+/// The newest data format that the member with this Raft id supports, if that is known.
+fn member_level(replica: &ReplicaState, id: u64) -> Option<Level> {
+    let row = match replica.membership.hello() {
+        // For this server, use its own `Hello`. Just after an upgrade of Tribune, the replicated
+        // state still describes the old version.
+        Some(hello) if hello.server.raft_id == id => &hello.server,
+        _ => replica.log.view().server(id)?,
+    };
+    // After a member is rolled back to an older version, its `Hello` message reports an older data
+    // format before the replicated state does. So take the older of the two formats.
+    match replica.membership.met.level_of(id) {
+        Some(hello_level) => Some(hello_level.min(row.level)),
+        None => Some(row.level),
+    }
+}
+
+/// The newest data format that the next log entry may use. This includes a format upgrade that has
+/// been proposed but not applied yet.
+pub(super) fn level(replica: &ReplicaState) -> Level {
+    replica
+        .leadership
+        .tasks
+        .state
+        .next_level(replica.log.view())
+}

@@ -1,0 +1,71 @@
+//! Records the rows that this datacenter has recently changed or deleted, so that other datacenters
+//! need to fetch only those. KV keys are not recorded here, because the server's journal of recent
+//! changes already lists them.
+
+use crate::Index;
+use crate::replication::RowId;
+use crate::table::{Set, Table};
+
+/// How many recently changed rows are remembered, so that other datacenters can fetch only those. A
+/// datacenter that has missed more changes fetches all rows again.
+const ROWS_MAX: usize = 10_000;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ChangeLog {
+    pub rows: RecentRows,
+    /// `rows` lists every row that has changed after the index `floor`. Older changes may be
+    /// missing.
+    pub floor: Index,
+    /// The index of the last change that this datacenter has made while it was the authority for
+    /// these rows, and was not replicating them from another datacenter.
+    pub last: Index,
+}
+
+impl ChangeLog {
+    pub fn add(&mut self, id: RowId, index: Index) {
+        self.last = self.last.max(index);
+        if let Some(evicted_index) = self.rows.add(id, index) {
+            self.floor = self.floor.max(evicted_index);
+        }
+    }
+}
+
+/// A set of row ids, each with the log index at which the row last changed. When the set grows
+/// beyond `ROWS_MAX`, the oldest id is evicted.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RecentRows {
+    by_id: Table<RowId, Index>,
+    by_index: Set<(Index, RowId)>,
+}
+
+impl RecentRows {
+    /// Adds a row. If that evicts the oldest row, returns the index of the evicted row.
+    pub fn add(&mut self, id: RowId, index: Index) -> Option<Index> {
+        self.remove(&id);
+        self.by_id.insert(id.clone(), index);
+        self.by_index.insert((index, id));
+        if self.by_id.len() <= ROWS_MAX {
+            return None;
+        }
+        let (oldest_index, oldest_id) = self.by_index.first()?.clone();
+        self.remove(&oldest_id);
+        Some(oldest_index)
+    }
+
+    pub fn has(&self, id: &RowId) -> bool {
+        self.by_id.contains_key(id)
+    }
+
+    pub fn remove(&mut self, id: &RowId) {
+        if let Some(index) = self.by_id.remove(id) {
+            self.by_index.remove(&(index, id.clone()));
+        }
+    }
+
+    /// Returns the ids in this list that were recorded after `index`, newest first.
+    pub fn after(&self, index: Index) -> impl Iterator<Item = &(Index, RowId)> {
+        self.by_index
+            .descending()
+            .take_while(move |(added_at, _)| *added_at > index)
+    }
+}

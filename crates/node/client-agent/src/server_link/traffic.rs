@@ -1,0 +1,455 @@
+//! Sends a client agent's requests to the servers, and matches the answers to the waiting callers.
+//!
+//! Each request has a number, which the server repeats in the head of its answer. A long answer
+//! arrives in several parts, and a streaming request gets many answers. A server also reports the
+//! cluster's status without being asked.
+//!
+//! The head of each message names the leader, and `contact.leader` keeps the latest such name. If
+//! it differs from `status_leader`, the leader of the last requested status, the agent asks again.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+use tribune_agent_core::server_requests::{ConnectionId, RequestKind, SentRequest, ServerRequests};
+use tribune_base::clock::whole_ms;
+use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
+use tribune_cluster::{ClusterError, Contact, Status};
+use tribune_replica::NO_LEADER;
+use tribune_replica::requests::RateLimit;
+use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, Content, Reply};
+use tribune_rpc::{agent_message, frame};
+use tribune_sorted::SortedMap;
+
+use super::answer::{ReceivedAnswer, ReceivedRows};
+use super::parts::Parts;
+
+/// Long answers arrive in parts. This limits the total size of the partly received answers on one
+/// connection.
+const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
+
+/// The mutable state of the link to the servers: its requests, its connections, and what a server
+/// last reported about the leader and the cluster.
+pub struct Traffic {
+    pub requests: ServerRequests<Recipient>,
+    pub connections: SortedMap<ConnectionId, Connection>,
+    /// When the link's timer loop will next wake up.
+    pub wakes_at: Option<Duration>,
+    pub contact: LastContact,
+    /// True if the current outage of all servers has already been logged.
+    pub is_loss_reported: bool,
+    /// Limits how many requests per second this agent may send to the servers. `None` if there is
+    /// no limit.
+    pub rate: Option<RateLimit>,
+    /// What a server last reported of the cluster.
+    pub status: Status,
+    /// The Raft id of the leader at the time when a server last answered a status request.
+    pub status_leader: u64,
+}
+
+impl Traffic {
+    pub fn new(requests: ServerRequests<Recipient>) -> Traffic {
+        Traffic {
+            requests,
+            connections: SortedMap::new(),
+            wakes_at: None,
+            contact: LastContact::default(),
+            is_loss_reported: false,
+            rate: None,
+            status: Status::default(),
+            status_leader: NO_LEADER,
+        }
+    }
+
+    /// Handles a message from a server.
+    pub fn receive(
+        &mut self,
+        now: Duration,
+        id: ConnectionId,
+        content: Vec<u8>,
+    ) -> io::Result<PendingWork> {
+        let (head, rest) =
+            agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
+        let head_bytes = content.len() - rest.len();
+        let bytes = Bytes::from(content).slice(head_bytes..);
+        if head.number == agent_message::UNSOLICITED {
+            return self.receive_report(now, id, &head, &bytes);
+        }
+        self.note_contact(now, id, &head);
+        if self.status_leader != head.leader {
+            self.requests.refresh_status(now);
+        }
+        if head.content == Content::Part {
+            return self.add_part(now, id, head.number, &bytes);
+        }
+
+        let bytes = self.join_parts(id, head.number, bytes);
+        let known_leader = head.leader != NO_LEADER;
+        let received = if head.content == Content::Rows {
+            let contact = Contact {
+                known_leader,
+                last_contact_ms: head.last_contact_ms,
+            };
+            ReceivedAnswer::Rows(Arc::new(ReceivedRows::new(bytes, contact)))
+        } else {
+            let reply = agent_message::decode(&bytes);
+            // When a request is cancelled, the earlier parts of its answer are dropped. The last
+            // part then cannot be decoded, which is not an error.
+            let is_cancelled = || self.requests.kind(head.number).is_none();
+            if reply.is_err() && is_cancelled() {
+                return Ok(PendingWork::Handled);
+            }
+            match reply.map_err(io::Error::other)? {
+                Reply::Unchanged => {
+                    self.requests.unchanged(now, id, head.number);
+                    return Ok(PendingWork::Handled);
+                }
+                Reply::Status(status) => {
+                    self.status = *status;
+                    self.status_leader = head.leader;
+                    self.requests
+                        .answered_status(now, head.number, known_leader);
+                    return Ok(PendingWork::Status);
+                }
+                reply => ReceivedAnswer::Reply(Arc::new(reply)),
+            }
+        };
+        Ok(self.deliver(id, head.number, received))
+    }
+
+    /// Handles a complete answer to the request `number`. For a streaming request, this passes the
+    /// answer to the stream's channel. Any other request is finished, and the result is returned
+    /// together with the callers that wait for it.
+    fn deliver(&mut self, id: ConnectionId, number: u64, received: ReceivedAnswer) -> PendingWork {
+        let is_stream = match self.requests.stream(id, number) {
+            Some(Recipient::Stream(stream)) => {
+                let sent = stream.try_send(received.clone());
+                if sent.is_ok() {
+                    return PendingWork::Handled;
+                }
+                true
+            }
+            // This arm is never reached. `self.requests.stream` only finds streaming requests, and
+            // those always have a `Recipient::Stream`.
+            Some(Recipient::Once(_)) => true,
+            None => false,
+        };
+        // Finish the request. A streaming request only gets this far if `try_send` above has
+        // failed, for example because the consumer is slow and the channel is full. The stream is
+        // then cancelled, and the consumer opens a new one from the last change that it received.
+        let finished = if received.is_failure() && !is_stream {
+            // The server has reported a failure. If the request was also sent to another server
+            // that has not replied yet, `refused` keeps the request waiting for that reply. Streams
+            // are never sent to two servers, so a failed stream takes the last branch and ends.
+            self.requests.refused(id, number)
+        } else if received.is_owned_elsewhere() {
+            // The server has refused the write because another datacenter owns the data. `declined`
+            // records that this server has certainly not applied the write. If the write was also
+            // sent to another server, it keeps waiting for that server's reply.
+            self.requests.declined(id, number)
+        } else {
+            self.requests.answered(id, number)
+        };
+        if is_stream {
+            self.send_work(id, number, &AgentWork::Cancel);
+        }
+        let Some(finished) = finished else {
+            return PendingWork::Handled;
+        };
+        let result = received.into_result(finished.is_uncertain);
+        PendingWork::Answer(finished.callers, result)
+    }
+
+    /// Handles a report of the cluster's status that a server has sent without being asked.
+    ///
+    /// This deliberately leaves `status_leader` unchanged. That field names the leader at the time
+    /// when a server last answered a status request from this agent.
+    fn receive_report(
+        &mut self,
+        now: Duration,
+        id: ConnectionId,
+        head: &AnswerHead,
+        bytes: &[u8],
+    ) -> io::Result<PendingWork> {
+        let Reply::Status(status) = agent_message::decode(bytes).map_err(io::Error::other)? else {
+            return Ok(PendingWork::Handled);
+        };
+        let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
+        // The server has sent the cluster's status without being asked. If the leader is unchanged,
+        // this agent need not poll for the status so soon, and `reported_status` postpones the next
+        // poll. It returns false if the sender is not the server that this agent currently uses.
+        // The status is then ignored.
+        let is_from_current_server = self.requests.reported_status(now, id, has_same_leader);
+        if !is_from_current_server {
+            return Ok(PendingWork::Handled);
+        }
+        self.note_contact(now, id, head);
+        self.status = *status;
+        Ok(PendingWork::Status)
+    }
+
+    /// Stores a part of a long answer until the rest arrives.
+    ///
+    /// If the answer is to a read and exceeds the memory limit, that read fails at once. Waiting
+    /// for memory would hold up the short answers on the same connection. Answers to other kinds of
+    /// request are always stored.
+    fn add_part(
+        &mut self,
+        now: Duration,
+        id: ConnectionId,
+        number: u64,
+        part: &[u8],
+    ) -> io::Result<PendingWork> {
+        // The caller may have stopped waiting while the server was sending this part.
+        let is_wanted = self.requests.received_part(now, id, number);
+        if !is_wanted {
+            return Ok(PendingWork::Handled);
+        }
+        let Some(Connection { parts, .. }) = self.connections.get_mut(&id) else {
+            return Ok(PendingWork::Handled);
+        };
+        let answer = parts.entry(number).or_default();
+        answer.add(part);
+
+        // Fail a read whose answer has outgrown the memory limit. This check must come after
+        // `answer.add(part)` above, because `has_room` only looks at the bytes that `answer`
+        // already holds.
+        let is_read = matches!(
+            self.requests.kind(number),
+            Some(RequestKind::Read | RequestKind::Stale | RequestKind::Wait)
+        );
+        if is_read && !answer.has_room() {
+            parts.remove(&number);
+            self.send_work(id, number, &AgentWork::Cancel);
+            let callers = self
+                .requests
+                .answered(id, number)
+                .map(|request| request.callers);
+            return Ok(PendingWork::Answer(
+                callers.unwrap_or_default(),
+                Err(ClusterError::Overloaded),
+            ));
+        }
+
+        let total_bytes: usize = parts.values().map(|answer| answer.as_ref().len()).sum();
+        if total_bytes > PARTS_BYTES_MAX {
+            return Err(io::Error::other(
+                "the server sends too many long answers at a time",
+            ));
+        }
+        Ok(PendingWork::Handled)
+    }
+
+    fn note_contact(&mut self, now: Duration, id: ConnectionId, head: &AnswerHead) {
+        self.requests.received(now, id);
+        self.contact = LastContact {
+            at: Some(now),
+            leader: head.leader,
+            last_contact_ms: head.last_contact_ms,
+            seen_at: self.contact.seen_at.max(head.at),
+            ..self.contact
+        };
+    }
+
+    /// Joins the last part of an answer to its earlier parts, if any, and returns the whole answer.
+    fn join_parts(&mut self, id: ConnectionId, number: u64, last: Bytes) -> Bytes {
+        let connection = self.connections.get_mut(&id);
+        match connection.and_then(|connection| connection.parts.remove(&number)) {
+            Some(parts) => parts.complete(&last),
+            None => last,
+        }
+    }
+
+    /// Encodes a request, and queues it on the connection `id` if that is still open.
+    pub fn send(&self, id: ConnectionId, request: SentRequest) {
+        let SentRequest {
+            number,
+            answered,
+            remaining,
+            body,
+        } = request;
+        let remaining_ms = whole_ms(remaining);
+        let request = AgentRequest {
+            number,
+            answered,
+            remaining_ms,
+            work: body,
+        };
+        let content = agent_message::encode(&request);
+        let mut framed = Vec::with_capacity(frame::HEAD_BYTES + content.len());
+        // The content always fits in a frame, because oversized requests are refused earlier.
+        frame::put_frame(&mut framed, &content);
+        if let Some(connection) = self.connections.get(&id) {
+            // If the connection's task has ended, that task reports the closed connection itself.
+            let _ = connection.outgoing.send(framed);
+        }
+    }
+
+    /// Sends a control message, such as a cancellation, to a server. Nothing waits for an answer to
+    /// it, so it has no timeout.
+    pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
+        let request = SentRequest {
+            number,
+            // The field `answered: n` tells the server that the agent has stopped waiting for its
+            // writes numbered up to `n`. Messages such as cancellations do not pass on that
+            // information, so they send 0.
+            answered: 0,
+            remaining: Duration::ZERO,
+            body: agent_message::encode(work).into(),
+        };
+        self.send(id, request);
+    }
+}
+
+/// What remains to be done about a received message once the lock on `Traffic` is released.
+pub enum PendingWork {
+    /// Nothing remains to be done.
+    Handled,
+    /// The server has sent its status, so it accepts this agent.
+    Status,
+    /// A request is finished, and these callers must be given its result.
+    Answer(Vec<Recipient>, Result<ReceivedAnswer, ClusterError>),
+}
+
+/// The channel on which a caller receives the answer to its request.
+pub enum Recipient {
+    Once(oneshot::Sender<Result<ReceivedAnswer, ClusterError>>),
+    /// Receives many answers. The stream ends when this sender is dropped.
+    Stream(mpsc::Sender<ReceivedAnswer>),
+}
+
+impl Recipient {
+    pub fn finish(self, result: Result<ReceivedAnswer, ClusterError>) {
+        if let Recipient::Once(caller) = self {
+            // The client may have disconnected.
+            let _ = caller.send(result);
+        }
+    }
+}
+
+/// A connection to a server, which closes when this value is dropped.
+pub struct Connection {
+    /// The frames to send. The channel needs no bound, because the size of all requests is limited.
+    pub outgoing: mpsc::UnboundedSender<Vec<u8>>,
+    /// The parts of long answers that have arrived so far, by request number.
+    pub parts: HashMap<u64, Parts>,
+    pub _task: AbortOnDropHandle<()>,
+}
+
+/// What the agent knows from the last message that a server sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LastContact {
+    /// When the last message arrived, or `None` if no server has sent one yet.
+    pub at: Option<Duration>,
+    /// The Raft id of the leader, or 0 if the server knows none.
+    pub leader: u64,
+    /// The time since the server had last heard from the leader, at the moment when it sent its
+    /// message to this agent.
+    pub last_contact_ms: u64,
+    /// The highest Raft log position (not a time) that any server has reported to this agent. No
+    /// answer received from a server so far can be newer than this position.
+    pub seen_at: u64,
+    /// An upper bound on the Raft log position of the data that this agent has returned to its
+    /// clients. The agent's cached data must catch up to this position before it is used, so that
+    /// clients do not see an older state.
+    pub shown_at: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use tribune_agent_core::server_requests::ServerEffect;
+
+    use super::agent_message::UNSOLICITED;
+    use super::*;
+
+    /// Opens the connection that is due, and answers its questions with the leader 1.
+    fn connect(traffic: &mut Traffic, now: Duration) -> ConnectionId {
+        traffic.requests.tick(now);
+        let dialled = traffic
+            .requests
+            .take_effects()
+            .into_iter()
+            .find_map(|effect| match effect {
+                ServerEffect::Connect(id, _) => Some(id),
+                _ => None,
+            });
+        let id = dialled.expect("a server to dial");
+        traffic.requests.connected(now, id);
+        // The first answer names a new leader, so the agent may ask once more.
+        for _ in 0..2 {
+            traffic.requests.tick(now);
+            for effect in traffic.requests.take_effects() {
+                if let ServerEffect::AskStatus(_, number) = effect {
+                    receive(traffic, now, id, number, 1);
+                }
+            }
+        }
+        id
+    }
+
+    fn receive(traffic: &mut Traffic, now: Duration, id: ConnectionId, number: u64, leader: u64) {
+        let head = AnswerHead {
+            number,
+            content: Content::Reply,
+            at: 1,
+            leader,
+            last_contact_ms: 0,
+        };
+        let status = Status {
+            leader: Some(leader.to_string()),
+            ..Status::default()
+        };
+        let reply = agent_message::encode(&Reply::Status(Box::new(status)));
+        traffic
+            .receive(now, id, [agent_message::encode(&head), reply].concat())
+            .unwrap();
+    }
+
+    fn use_server(traffic: &mut Traffic, now: Duration, address: &str) -> ConnectionId {
+        traffic
+            .requests
+            .set_servers(now, [address.parse().unwrap()].into(), &BTreeSet::new());
+        connect(traffic, now)
+    }
+
+    fn traffic() -> Traffic {
+        Traffic::new(ServerRequests::new(Duration::from_secs(7), [1; 32]))
+    }
+
+    #[test]
+    fn news_of_a_leader_changes_the_status_and_no_timer() {
+        let mut traffic = traffic();
+        let id = use_server(&mut traffic, Duration::ZERO, "10.0.0.1:8300");
+        let due = traffic.requests.next_deadline();
+        let now = Duration::from_secs(1);
+        assert_eq!(due, Some(Duration::from_secs(5)));
+        for leader in [0, 2] {
+            receive(&mut traffic, now, id, UNSOLICITED, leader);
+            assert_eq!(traffic.status.leader, Some(leader.to_string()));
+            assert_eq!(traffic.requests.next_deadline(), due);
+        }
+        receive(&mut traffic, now, id, UNSOLICITED, 2);
+        assert!(
+            traffic.requests.next_deadline() > due,
+            "a routine report saves a question"
+        );
+    }
+
+    #[test]
+    fn news_from_a_server_that_the_agent_has_left_is_ignored() {
+        let mut traffic = traffic();
+        let left = use_server(&mut traffic, Duration::ZERO, "10.0.0.1:8300");
+        use_server(&mut traffic, Duration::from_secs(1), "10.0.0.2:8300");
+        receive(&mut traffic, Duration::from_secs(1), left, UNSOLICITED, 0);
+        assert_eq!(
+            (traffic.status.leader.as_deref(), traffic.contact.leader),
+            (Some("1"), 1)
+        );
+    }
+}

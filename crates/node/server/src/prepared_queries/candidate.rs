@@ -1,0 +1,103 @@
+//! Selects the instances of a prepared query in one datacenter, and ranks how usable they are.
+
+use tribune_cluster::{Cluster, ClusterError, Read};
+use tribune_mesh_control_core::FailoverRank;
+use tribune_mesh_control_core::endpoints::{Endpoints, ServiceBehindProxies, has_proxies};
+use tribune_state::catalog::{CatalogBody, ServiceRead};
+use tribune_state::prepared_query::execute::{Execution, QueryTarget, ServiceQuery, selects};
+use tribune_state::{Body, Index, query};
+
+/// Why a prepared query is run, which determines the order of its instances and when it fails over.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A single lookup. Instances that are equally near are returned in random order.
+    Lookup,
+    /// A watch. Instances are not shuffled, because every new order would look like a changed
+    /// result.
+    Watch,
+    /// The query is run for a mesh proxy that needs the instances of an upstream. The instances are
+    /// not shuffled.
+    ///
+    /// The instances may be sidecars or gateways in front of the real service. In that case, the
+    /// decision to fail over also considers the health of the real service.
+    Upstream,
+}
+
+/// The instances that a prepared query selects for one target: a service in a datacenter.
+pub(super) struct Candidate {
+    pub(super) found: Execution,
+    /// The index of the catalog's answer.
+    pub(super) index: Index,
+    /// How suitable the instances in `found` are for receiving traffic. `Normal` is best. Higher
+    /// ranks, such as `Drained`, make the query look for a better datacenter or service.
+    pub(super) rank: FailoverRank,
+}
+
+impl Candidate {
+    pub(super) fn ends_failover(&self) -> bool {
+        !self.found.instances.is_empty() && self.rank == FailoverRank::Normal
+    }
+
+    /// True if this result should be used instead of `earlier`, the best one that has arrived so
+    /// far. An empty `earlier` is always replaced. Otherwise this result must have instances, and
+    /// they must be in a better condition (a lower `FailoverRank`).
+    pub(super) fn replaces(&self, earlier: &Candidate) -> bool {
+        if earlier.found.instances.is_empty() {
+            return true;
+        }
+        !self.found.instances.is_empty() && self.rank < earlier.rank
+    }
+}
+
+/// Runs `query` for one `target`, which names a service and a datacenter. Reads the service's
+/// instances from that datacenter's catalog, and keeps those that match the query.
+pub(super) async fn candidate(
+    cluster: &dyn Cluster,
+    target: &QueryTarget,
+    query: &ServiceQuery,
+    read: Read,
+    purpose: Purpose,
+) -> Result<Candidate, ClusterError> {
+    let service_read = ServiceRead {
+        service: target.service.as_str().into(),
+        ..ServiceRead::default()
+    };
+    let wanted = query::instances(ServiceRead {
+        connect: query.connect,
+        ..service_read.clone()
+    });
+    let response = cluster.ask(wanted.query.into(), read.clone()).await?;
+    // The answer lists the instances, unless the read has exceeded its limit on work
+    // (`CatalogBody::TooCostly`). Report that case as `AnswerTooLong`.
+    let Body::Catalog(CatalogBody::Instances(registered)) = &response.answer().body else {
+        return Err(ClusterError::AnswerTooLong);
+    };
+    let instances: Vec<_> = registered
+        .iter()
+        .filter(|instance| selects(query, instance))
+        .cloned()
+        .collect();
+    let mut rank = FailoverRank::Normal;
+    if purpose == Purpose::Upstream {
+        let mut behind_proxies = None;
+        if has_proxies(&instances) {
+            let service_instances = cluster.read(query::instances(service_read), read).await?;
+            let is_filtered = service_instances.shared().answer().is_filtered;
+            let subset = None;
+            behind_proxies = ServiceBehindProxies::new(&service_instances, is_filtered, subset);
+        }
+        rank = Endpoints::new(&instances, behind_proxies, query.only_passing).rank_in_query();
+    }
+    let found = Execution {
+        service: target.service.clone(),
+        instances,
+        datacenter: target.datacenter.clone(),
+        is_filtered: response.answer().is_filtered,
+        ..Execution::default()
+    };
+    Ok(Candidate {
+        found,
+        index: response.answer().index,
+        rank,
+    })
+}
