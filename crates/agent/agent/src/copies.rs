@@ -39,8 +39,9 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     let acl = &access.resolver.settings;
     if acl.is_enabled && acl.is_secondary && !acl.initial_management.is_anonymous() {
         tracing::warn!(
-            "in a secondary datacenter, acl.tokens.initial_management works only until the first \
-             copy, unless the primary has a token with that secret: remove it"
+            "in a secondary datacenter, acl.tokens.initial_management works only until the \
+             primary's tokens have been replicated, unless the primary has a token with that \
+             secret: remove it"
         );
     }
     let mut config = handle.config();

@@ -292,7 +292,7 @@ async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
         // restarts immediately, so it saves the addresses of the other agents in order to rejoin
         // them.
         Err(error) if error.is::<Successor>() => {
-            tracing::warn!("{error}. It does so now");
+            tracing::warn!("{error}. Restarting now");
             pool.record_agents_now().await;
         }
         _ => {

@@ -16,7 +16,10 @@ impl KubeconfigLog {
         let text = warning.to_string();
         let is_new = self.remember(&text);
         if is_new {
-            tracing::warn!(why = text, "the kubeconfig is not used as written");
+            tracing::warn!(
+                why = text,
+                "a setting of the kubeconfig is ignored or adjusted"
+            );
         }
     }
 

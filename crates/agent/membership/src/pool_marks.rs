@@ -28,7 +28,8 @@ pub(crate) async fn note(data_dir: Option<&Path>, mark: &'static str, is_set: bo
     if let Ok(Err(error)) = spawn_blocking(change).await {
         tracing::warn!(
             error,
-            "cannot note what this server has seen in its pool: check the disk"
+            "cannot save whether this server has seen Consul's servers, so a restart may forget \
+             it: check the disk"
         );
     }
 }

@@ -58,9 +58,9 @@ impl<'a> ClaimTracker<'a> {
         if let Some(cluster) = stored.awaited {
             tracing::warn!(
                 %cluster,
-                "another cluster had Consul's agents before this restart, so this server waits to \
-                 hear of it. If it is gone for good, run `tribune operator mode` with \
-                 -set=standby, and then with -set=serving"
+                "another cluster served Consul's agents before this restart, so this server does \
+                 not serve them until it learns what became of that cluster. If it is gone for \
+                 good, run `tribune operator mode` with -set=standby, and then with -set=serving"
             );
         }
         ClaimTracker {

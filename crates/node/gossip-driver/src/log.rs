@@ -101,7 +101,7 @@ impl Log {
 /// Otherwise, logs the notice at DEBUG.
 fn may_warn(last_warned_at: &mut Option<Instant>, notice: &Notice) -> bool {
     if last_warned_at.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL) {
-        debug!(?notice, "the last warning of this kind applies again");
+        debug!(?notice, "suppressed a repeated warning");
         return false;
     }
     *last_warned_at = Some(Instant::now());

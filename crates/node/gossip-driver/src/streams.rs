@@ -62,7 +62,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
 
         match accepted {
             Ok((_, from)) if is_at_limit(&open_by_ip, from.ip()) => {
-                debug!(%from, "refused a gossip connection: this address has too many");
+                debug!(%from, "refused a gossip connection: too many are open from this address");
             }
             Ok((stream, from)) => {
                 *open_by_ip.entry(from.ip()).or_default() += 1;

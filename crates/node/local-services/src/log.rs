@@ -189,7 +189,8 @@ pub(super) fn note(note: Note) {
             configured_bytes,
             used_bytes,
         } => {
-            warn!(%check, configured_bytes, used_bytes, "OutputMaxSize is above the agent's");
+            warn!(%check, configured_bytes, used_bytes, "the OutputMaxSize of a check is above check_output_max_size, so the lower limit \
+                 applies");
         }
         Note::RemovalDelayed {
             check,
@@ -238,8 +239,8 @@ pub(super) fn note(note: Note) {
         }
         Note::Denied(what) => warn!(
             what,
-            "the catalog keeps an old state, even of a failed check: register again with a valid \
-             token, or check acl.tokens"
+            "the catalog keeps an old state of this service or check, even if the check fails, \
+             because its token is refused: register again with a valid token, or check acl.tokens"
         ),
         Note::SyncFailed { waiting } => {
             debug!(

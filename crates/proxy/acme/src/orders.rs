@@ -180,7 +180,7 @@ impl Job {
                 drop(timeout(RETRY_PAUSE, snapshots.wait_for(is_newer)).await);
             }
             Err(error) => {
-                tracing::debug!(name = self.name, step = ?self.step, %error, "a step has failed");
+                tracing::debug!(name = self.name, step = ?self.step, %error, "a step in managing a certificate failed; trying again");
                 sleep(RETRY_PAUSE).await;
             }
         }

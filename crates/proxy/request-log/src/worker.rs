@@ -81,7 +81,10 @@ pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
         .zip(rounds)
         .all(|(signal, round)| signal.wait_for(round, deadline));
     if !all_finished {
-        tracing::warn!("a disk or a collector is too slow for the last access log lines or spans");
+        tracing::warn!(
+            "the last access log lines or spans may be lost, because the disk or the collector is \
+             too slow"
+        );
     }
 }
 

@@ -79,7 +79,7 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
             if why != last_warning {
                 tracing::warn!(
                     why,
-                    "the proxy gets no updates: it continues with what it has"
+                    "the proxy gets no updates from its agent, and keeps its last configuration"
                 );
                 last_warning = why;
             }

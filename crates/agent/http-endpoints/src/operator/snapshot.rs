@@ -200,7 +200,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     checked.needs_standby = is_migration;
     let mut warning = origin_warning(&api, &checked.report).await;
     if let Some(warning) = &warning {
-        tracing::warn!(client = %call.transfer.client, "a restore begins, but {warning}");
+        tracing::warn!(client = %call.transfer.client, "starting a restore, but {warning}");
     }
     if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
         note.reason = format!("restore of the backup with index {}", checked.report.index);

@@ -99,7 +99,7 @@ impl ProblemLog {
         for entry in current.iter() {
             if !self.remarks.contains(entry) {
                 let (service, remark) = entry;
-                tracing::warn!(%service, why = %remark, "check this Kubernetes service");
+                tracing::warn!(%service, why = %remark, "a Kubernetes service needs attention");
             }
         }
         self.remarks = current;

@@ -228,8 +228,9 @@ async fn renew_credentials(
                     has_logged_refusal = true;
                     tracing::info!(
                         %error,
-                        "this agent cannot be or ask a keeper: acl.tokens.agent must read all \
-                         services and nodes, and the servers need this version"
+                        "this agent can neither act as a keeper nor ask one for services during \
+                         an outage: acl.tokens.agent must be able to read all services and nodes, \
+                         and the servers must run this version or a later one"
                     );
                 }
                 REFUSED_RETRY_TIME

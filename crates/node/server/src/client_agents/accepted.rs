@@ -195,7 +195,7 @@ impl NewAgent {
             return;
         }
         if matches!(refusal, AgentRefusal::NotReady(_)) {
-            tracing::info!(node, %address, "a client agent waits: {message}");
+            tracing::info!(node, %address, "a client agent has to wait: {message}");
         } else {
             tracing::warn!(node, %address, "refused a client agent: {message}");
         }

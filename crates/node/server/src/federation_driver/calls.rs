@@ -200,7 +200,9 @@ async fn promote(
                 }
             }
             Err(error) if !options.is_forced => return Err(error.to_string().into()),
-            Err(error) => tracing::warn!(why = %error, "the promotion is forced, so it goes on"),
+            Err(error) => {
+                tracing::warn!(why = %error, "continuing the promotion despite an error, because it is forced")
+            }
         }
     }
 

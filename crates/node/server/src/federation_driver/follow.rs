@@ -154,7 +154,7 @@ impl ScopeCopy<'_> {
                     tracing::debug!(
                         source,
                         why = %error,
-                        "cannot revoke the tokens of ended logins"
+                        "cannot revoke the tokens of logins that have ended"
                     );
                 }
                 // We have asked the primary datacenter to delete some revoked tokens, and need not
@@ -250,7 +250,7 @@ impl ChangeLogger {
                 Some(reason) => {
                     tracing::warn!(rows, source, why = reason, "a copy differs from its source")
                 }
-                None => tracing::info!(rows, source, "a copy is equal to its source again"),
+                None => tracing::info!(rows, source, "replicated data matches its source again"),
             }
             self.differences = differences;
         }

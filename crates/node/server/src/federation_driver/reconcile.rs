@@ -147,8 +147,9 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
         tracing::warn!(
             source = peer,
             why = %error,
-            "cannot fetch the last changes before taking over. If that stays so, the source keeps \
-             them, and `tribune operator copies` lists them after the move"
+            "cannot fetch the last changes of the old primary before the promotion. Changes that \
+             never arrive stay in the old primary, and `tribune operator copies` lists them \
+             afterwards"
         );
     }
 
@@ -374,8 +375,8 @@ impl ChangeLogger {
                 tracing::info!(
                     primary,
                     configured,
-                    "a promotion has moved the primary datacenter: update primary_datacenter when \
-                     it suits you"
+                    "a promotion has moved the primary datacenter: update primary_datacenter at \
+                     your next change of the configuration"
                 );
                 if context.is_primary() && !context.settings.initial_management.is_anonymous() {
                     tracing::warn!(
@@ -402,7 +403,7 @@ impl ChangeLogger {
         if let Some(reason) = &obstacle
             && obstacle != self.obstacle
         {
-            tracing::error!(why = reason, "this datacenter does not become the primary");
+            tracing::error!(why = reason, "this datacenter cannot become the primary");
         }
         self.obstacle = obstacle;
     }

@@ -143,7 +143,7 @@ pub(super) async fn settle(
             rows,
             ?keep,
             accessor,
-            "an operator has settled differences of the copies"
+            "an operator has resolved the differences between replicated data and its source"
         );
     }
     Ok(settled)

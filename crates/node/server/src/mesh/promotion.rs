@@ -260,7 +260,7 @@ pub(super) async fn inherit(
         for reason in conflicts {
             tracing::warn!(
                 why = reason,
-                "the new primary has not kept a setting of the CA"
+                "a setting of the CA was lost when this datacenter became the primary"
             );
         }
     }

@@ -83,7 +83,8 @@ impl PlannedStep {
             Step::ForwardAuth(auth) => match ForwardAuth::new(auth, backends) {
                 Ok(auth) => PlannedStep::Authentication(Authentication::Forward(Box::new(auth))),
                 Err(error) => {
-                    tracing::warn!(%origin, %error, "a route is closed: correct its auth server");
+                    tracing::warn!(%origin, %error, "a route refuses all requests: correct the settings of its authentication \
+                         server");
                     PlannedStep::Closed
                 }
             },
