@@ -20,8 +20,8 @@ use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read};
 use tribune_federation::{FederationStatus, Peer, promotion};
 use tribune_state::acl::{Denial, Resource};
 use tribune_state::backup::tokens::fingerprint;
-use tribune_state::replication::{Claim, RowId};
-use tribune_state::{Caller, Permissions, Query, Source};
+use tribune_state::copies::{Claim, RowId};
+use tribune_state::{Caller, Command, Permissions, Query, Source};
 
 use super::reconcile::{self, ATTEMPTS_MAX};
 use super::settlement::{list, settle};
@@ -208,21 +208,14 @@ async fn promote(
 
     // The promotion is forced, so make this datacenter the primary right away. Normally a
     // background task would do that later.
-    //
-    // The state machine ignores the command if the replication setup has changed since the command
-    // was built. In that case, build the command again and retry.
-    for _ in 0..ATTEMPTS_MAX {
+    retry_until_stored(|| {
         let command =
             promotion::take_over(CurrentContext::of(server).context(), Some(claim.clone()));
-        let is_stored = store(server, NO_SOURCE, vec![command])
-            .await
-            .map_err(|error| error.to_string())?;
-        if is_stored {
-            state(server).changed.notify_one();
-            return Ok(report);
-        }
-    }
-    Err(PRIMARY_CHANGED.into())
+        store_ownership(server, command)
+    })
+    .await?;
+    state(server).changed.notify_one();
+    Ok(report)
 }
 
 /// Reports which data would be lost if this datacenter became the primary, and what prevents it
@@ -320,21 +313,65 @@ async fn hand_over(
 
 /// Records in this datacenter's state that `claim.primary` is the new primary datacenter.
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
-    // Each iteration first checks whether `claim` is already stored, by this call or by a
-    // concurrent one, and otherwise tries to store it. Success is only detected by the next
-    // iteration's check. So if storing succeeds in the last iteration, this function still returns
-    // an error.
+    retry_until_stored(|| try_follow_claim(server, claim)).await?;
+    state(server).changed.notify_one();
+    Ok(())
+}
+
+/// Makes one attempt to store `claim`. Returns true if it is stored now, whether by this attempt or
+/// by a concurrent call.
+async fn try_follow_claim(server: &Server, claim: &Claim) -> Result<bool, CallError> {
+    let current = CurrentContext::of(server);
+    if current.context().claim() == Some(claim) {
+        return Ok(true);
+    }
+    let command =
+        promotion::follow(current.context(), claim).ok_or("another promotion came first")?;
+    store_ownership(server, command).await
+}
+
+/// Proposes a command that records which datacenter is the primary. Returns false if the state
+/// machine ignored it, because the replication setup has changed since the command was built.
+async fn store_ownership(server: &Server, command: Command) -> Result<bool, CallError> {
+    store(server, NO_SOURCE, vec![command])
+        .await
+        .map_err(|error| error.to_string().into())
+}
+
+/// Repeats `attempt` until it returns true, at most `ATTEMPTS_MAX` times. Each attempt must build
+/// its command again from the current state.
+async fn retry_until_stored<F>(mut attempt: impl FnMut() -> F) -> Result<(), CallError>
+where
+    F: Future<Output = Result<bool, CallError>>,
+{
     for _ in 0..ATTEMPTS_MAX {
-        let current = CurrentContext::of(server);
-        if current.context().claim() == Some(claim) {
-            state(server).changed.notify_one();
+        let is_stored = attempt().await?;
+        if is_stored {
             return Ok(());
         }
-        let command =
-            promotion::follow(current.context(), claim).ok_or("another promotion came first")?;
-        store(server, NO_SOURCE, vec![command])
-            .await
-            .map_err(|error| error.to_string())?;
     }
     Err(PRIMARY_CHANGED.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    async fn is_stored_after(conflicts: usize) -> bool {
+        let mut attempts = 0;
+        let attempt = || {
+            attempts += 1;
+            ready(Ok(attempts > conflicts))
+        };
+        retry_until_stored(attempt).await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_write_that_succeeds_in_the_last_attempt_counts_as_stored() {
+        assert!(is_stored_after(0).await);
+        assert!(is_stored_after(ATTEMPTS_MAX - 1).await);
+        assert!(!is_stored_after(ATTEMPTS_MAX).await);
+    }
 }
