@@ -595,11 +595,13 @@ async fn add_node(
     let may_add = token_rows.iter().flat_map(AclRow::grants).any(|grant| {
         matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if is_new_node_policy(name))
     });
-    // Refuse unless `shared_token` has the policy that allows adding nodes. Also refuse if
-    // `new_secret`, the secret that the agent has chosen for its new token, is not a UUID. Both
-    // cases get the same error message.
-    if !may_add || !is_uuid(new_secret.expose()) {
+    if !may_add {
         return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}").into());
+    }
+    if !is_uuid(new_secret.expose()) {
+        let reason = "the agent's token does not exist, and cannot be created because its secret \
+                      is not a UUID; correct or remove acl.tokens.agent";
+        return Err(reason.to_owned().into());
     }
     refuse_server_name(server, node)?;
 

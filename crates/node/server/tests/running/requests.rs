@@ -1,11 +1,13 @@
 //! Tests of a server through its handle.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
 use tribune_disk::FileDisk;
 use tribune_fixtures::kv::{get, put, value};
@@ -13,15 +15,20 @@ use tribune_fixtures::log::TestLog;
 use tribune_fixtures::pool::{self, access_with_old};
 use tribune_gossip::{MemberStatus, PoolConfig};
 use tribune_gossip_driver::{Gossip, GossipSockets};
+use tribune_pki::built_in::CertificateRequest;
 use tribune_replica::consul_members::ConsulQuorum;
 use tribune_rpc::agent_message::{
     AgentRequest, AgentWork, AnswerHead, Greeting, Welcome, decode_begin, encode,
 };
 use tribune_rpc::{CLIENT_AGENTS, PROTOCOL, frame};
 use tribune_server::{Identity, RpcConfig, ServerConfig, start};
+use tribune_state::acl::{
+    AclKind, AclRow, AclSettings, Details, Grant, PolicyDetails, Resolver, TokenDetails,
+};
+use tribune_state::backup::tokens::NEW_NODE_POLICY;
 use tribune_state::catalog::{Catalog, CatalogQuery, CheckStatus, NodeRow, Register, SERF_HEALTH};
 use tribune_state::filter::{Filter, NODE};
-use tribune_state::{Index, Outcome, Query};
+use tribune_state::{Caller, Index, Outcome, Query};
 use tribune_storage::snapshot_file;
 use tribune_testkit::free_port;
 
@@ -403,4 +410,77 @@ async fn a_restart_on_the_same_disk_finds_snapshot_and_log() {
     stopped.stop().await.expect("stops");
     await_other_users(&disk).await;
     std::fs::remove_dir_all(&path).expect("removed");
+}
+
+/// The policy that allows adding nodes, and a token with that policy.
+fn rows_for_adding_nodes(secret: &str) -> Vec<AclRow> {
+    let policy_details = PolicyDetails {
+        text: String::new(),
+        rules: Arc::default(),
+        datacenters: Vec::new(),
+    };
+    let policy = AclRow {
+        name: NEW_NODE_POLICY.to_owned(),
+        ..AclRow::new(
+            "11111111-1111-1111-1111-111111111111",
+            Details::Policy(policy_details),
+        )
+    };
+    let token_details = TokenDetails {
+        secret: secret.into(),
+        grants: vec![Grant::Link {
+            kind: AclKind::Policy,
+            id: policy.id.clone(),
+            name: policy.name.clone(),
+        }],
+        ..TokenDetails::default()
+    };
+    let token = AclRow::new(
+        "22222222-2222-2222-2222-222222222222",
+        Details::Token(token_details),
+    );
+    vec![policy, token]
+}
+
+#[tokio::test]
+async fn a_new_node_is_told_which_of_its_tokens_is_wrong() {
+    let uuid = "33333333-3333-3333-3333-333333333333";
+    let acl = AclSettings {
+        is_enabled: true,
+        datacenter: "dc1".into(),
+        initial_management: Caller::from("root"),
+        initial_rows: rows_for_adding_nodes("may-add"),
+        ..AclSettings::default()
+    };
+    let config = ServerConfig {
+        acl: Arc::new(Resolver::new(acl)),
+        ..config()
+    };
+    let (server, stopped) = start(config, None).expect("starts");
+    while !server.view().acl().is_initialized() {
+        tokio::task::yield_now().await;
+    }
+
+    for (shared_token, agent_token, expected) in [
+        ("root", uuid, "auto_encrypt.token lacks the policy"),
+        ("may-add", uuid, "not in the catalog yet"),
+        ("may-add", "mistyped", "its secret is not a UUID"),
+    ] {
+        let request = CertificateRequest {
+            node: "client1".into(),
+            datacenter: "dc1".into(),
+            caller: Caller::from(agent_token),
+            new_node: Some((Caller::from(shared_token), uuid.into())),
+            signing_request: Vec::new(),
+            dns_names: Vec::new(),
+            addresses: Vec::new(),
+        };
+        let call = ServerCall::SignAgent(Box::new(request));
+        let outcome = server.call(call, Caller::Server).await;
+        let Ok(CallOutcome::Failed(reason)) = outcome else {
+            panic!("{outcome:?}");
+        };
+        assert!(reason.contains(expected), "{expected}: {reason}");
+    }
+    stopped.stop().await.expect("stops");
 }
