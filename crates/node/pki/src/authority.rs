@@ -2,6 +2,7 @@
 //!
 //! Source: the certificates that `tls ca create` and `tls cert create` of Consul 1.8.7 write.
 
+use std::cell::Cell;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ pub enum AuthorityError {
     Certificate(#[from] rcgen::Error),
     #[error("the CA cannot sign: {0}")]
     Unusable(&'static str),
+    #[error("the CA's key failed to sign, and may be damaged: {0}")]
+    Signing(rustls::Error),
     #[error("the certificate would expire after the year 9999")]
     TooLong,
     #[error("no peer would accept it: {0}")]
@@ -175,11 +178,7 @@ impl Authority {
         // value used here never appears in the certificate.
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
-        // `sign_as_issuer` returns `None` both if the certificate is too large and if signing with
-        // the CA's key fails. The two cases cannot be told apart, so both get this message.
-        let signed = self
-            .sign_as_issuer(draft.der())
-            .ok_or(AuthorityError::Unusable("the certificate is too large"))?;
+        let signed = self.sign_as_issuer(draft.der())?;
 
         // Check that peers would accept the certificate, even at its last valid moment. An
         // intermediate is skipped, because `verify` accepts only a certificate of a TLS client.
@@ -198,7 +197,7 @@ impl Authority {
     /// Signs the certificate of another CA, so that peers that trust only this CA accept it too.
     pub fn cross_sign(&self, pem: &str) -> Option<String> {
         let other = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
-        let signed = self.sign_as_issuer(&other)?;
+        let signed = self.sign_as_issuer(&other).ok()?;
         Some(to_pem("CERTIFICATE", &signed))
     }
 
@@ -242,10 +241,21 @@ impl Authority {
     }
 
     /// Replaces the issuer and the signature of the certificate `der` with those of this CA.
-    fn sign_as_issuer(&self, der: &[u8]) -> Option<CertificateDer<'static>> {
-        reissue(der, &self.certificate, &self.key.algorithm, |body| {
-            self.key.signer.sign(body).ok()
-        })
+    fn sign_as_issuer(&self, der: &[u8]) -> Result<CertificateDer<'static>, AuthorityError> {
+        // `reissue` does not say why it has failed, so keep the signer's error.
+        let signing_error = Cell::new(None);
+        let sign = |body: &[u8]| match self.key.signer.sign(body) {
+            Ok(signature) => Some(signature),
+            Err(error) => {
+                signing_error.set(Some(error));
+                None
+            }
+        };
+        let signed = reissue(der, &self.certificate, &self.key.algorithm, sign);
+        if let Some(error) = signing_error.into_inner() {
+            return Err(AuthorityError::Signing(error));
+        }
+        signed.ok_or(AuthorityError::Unusable("the certificate is too large"))
     }
 
     /// Returns the subject key identifier of the CA's certificate, if it has one.

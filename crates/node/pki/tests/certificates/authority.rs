@@ -111,6 +111,24 @@ fn a_ca_needs_a_valid_ca_certificate_for_its_key() {
     );
 }
 
+#[test]
+fn a_key_that_fails_to_sign_is_named_as_the_cause() {
+    let root = root_spec("root").create(Some(RSA)).unwrap();
+    let key = pem::parse(include_str!("testdata/rsa2048-pkcs1.key")).unwrap();
+    // This byte is part of the key's second CRT exponent, which is not checked until the key signs.
+    let mut der = key.contents().to_vec();
+    let position = der.len() - 200;
+    der[position] ^= 1;
+    let damaged = pem::encode(&pem::Pem::new(key.tag(), der));
+
+    check_load(
+        "a damaged RSA key",
+        &root.certificate,
+        &damaged,
+        Err("the CA's key failed to sign"),
+    );
+}
+
 /// The basic constraints, the key usages and the extended key usages of a certificate.
 fn describe_uses(pair: &PemPair) -> String {
     let der = der_of(&pair.certificate);
