@@ -19,6 +19,7 @@ mod folded_health;
 pub mod health;
 pub mod internal_ui;
 pub mod kv;
+mod last_contact;
 pub mod list;
 pub mod mesh;
 pub mod operator;

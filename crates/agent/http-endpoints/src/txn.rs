@@ -30,6 +30,7 @@ use tribune_state::txn::{KvOp, TxnCommand, TxnOp, TxnOutcome, TxnResult, Verb};
 use tribune_state::{Command, Outcome, query};
 
 use crate::kv::audited_keys::ChangedKeys;
+use crate::last_contact;
 
 /// The index that the response to a read-only transaction reports, whatever the state's index is.
 const READ_ONLY_INDEX: u64 = 1;
@@ -179,11 +180,12 @@ async fn read(
     }
     let status = api.cluster.status();
     let is_stale = options.read.consistency == Consistency::Stale;
+    let last_contact_ms = if is_stale { status.last_contact_ms } else { 0 };
     let is_filtered = outcome.shared().answer().is_filtered;
     let meta = wire::QueryMeta {
         results_filtered_by_acls: is_filtered,
         index: READ_ONLY_INDEX,
-        last_contact: if is_stale { status.last_contact_ms } else { 0 },
+        last_contact: last_contact::for_body(last_contact_ms),
         known_leader: status.leader.is_some(),
         ..wire::QueryMeta::default()
     };

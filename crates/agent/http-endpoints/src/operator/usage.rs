@@ -12,6 +12,8 @@ use tribune_http_server::Reply;
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::catalog::{SERVER_SERVICE, ServiceRow};
 
+use crate::last_contact;
+
 /// The category for instances that use the mesh without a proxy. It is not a real service kind, so
 /// these instances also count as ordinary ones.
 const CONNECT_NATIVE: &str = "connect-native";
@@ -49,7 +51,7 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .collect_map(),
         meta: QueryMeta {
             index: meta.index,
-            last_contact: meta.last_contact_ms,
+            last_contact: last_contact::for_body(meta.last_contact_ms),
             known_leader: meta.known_leader,
             consistency_level: meta.mode().unwrap_or_default().to_owned(),
             ..QueryMeta::default()

@@ -31,6 +31,8 @@ use tribune_state::prepared_query::execute::Execute;
 use tribune_state::prepared_query::{PreparedCommand, PreparedRead, PreparedRow};
 use tribune_state::query;
 
+use crate::last_contact;
+
 /// The approximate size of an instance as JSON.
 const INSTANCE_BYTES: usize = 2 << 10;
 
@@ -205,10 +207,9 @@ fn limit(call: &Call) -> Result<usize, HttpError> {
 /// Converts the metadata of a read (index, last contact and so on) to a `QueryMeta`. The JSON
 /// response includes these values in its body as well as in its headers.
 fn meta_for_body(meta: &Meta) -> QueryMeta {
-    const NANOS_PER_MS: u64 = 1_000_000;
     QueryMeta {
         index: meta.index,
-        last_contact: meta.last_contact_ms.saturating_mul(NANOS_PER_MS),
+        last_contact: last_contact::for_body(meta.last_contact_ms),
         known_leader: meta.known_leader,
         consistency_level: meta.mode().unwrap_or_default(),
         results_filtered_by_acls: meta.is_filtered,

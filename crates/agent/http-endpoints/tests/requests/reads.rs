@@ -14,7 +14,8 @@ use tribune_http_server::Reply;
 use tribune_http_server::memory::{MemoryBudget, SPEED_TIME_MIN, Transfer};
 use tribune_http_server::reply::ANSWERS_BYTES_MAX;
 
-use super::memory::{Agent, api, ask, parts, script, send};
+use super::memory::{Agent, DEFAULT_CONFIG, api, api_of, ask, parts, script, send};
+use super::scripted::ScriptedCluster;
 
 /// Three nodes with an instance of `web` each. n3 is nearer to n1 than n2 is.
 async fn world() -> Arc<Api> {
@@ -688,4 +689,26 @@ async fn a_join_resolves_names_on_the_threads_for_long_work() {
     threads.shutdown_background();
     let (status, text) = ask(&agent.api, "PUT /v1/agent/join/localhost:1", "").await;
     assert!(status == 500 && text.contains("cancelled"), "{text}");
+}
+
+#[tokio::test]
+async fn the_last_contact_in_a_body_is_in_nanoseconds() {
+    let cluster = ScriptedCluster {
+        last_contact_ms: 7,
+        ..ScriptedCluster::default()
+    };
+    let api = api_of(DEFAULT_CONFIG.clone(), Arc::new(cluster));
+    assert_eq!(ask(&api, "PUT /v1/kv/a", "1").await.0, 200);
+    let read_key = r#"[{"KV":{"Verb":"get","Key":"a"}}]"#;
+
+    for (request, body, expected_ns) in [
+        ("PUT /v1/txn", read_key, 0),
+        ("PUT /v1/txn?stale", read_key, 7_000_000),
+        ("GET /v1/operator/usage", "", 0),
+        ("GET /v1/operator/usage?stale", "", 7_000_000),
+    ] {
+        let (_, text) = ask(&api, request, body).await;
+        let answer: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(answer["LastContact"], expected_ns, "{request}");
+    }
 }

@@ -19,6 +19,8 @@ pub struct ScriptedCluster {
     pub on_call: CallScript,
     /// The outcome of every signal to the leader.
     pub on_signal: SignalOutcome,
+    /// How long ago the server last heard from the leader.
+    pub last_contact_ms: u64,
     /// The commands so far, including those that the state has refused.
     pub proposed: Mutex<Vec<Command>>,
 }
@@ -29,6 +31,7 @@ impl Default for ScriptedCluster {
             inner: MemoryCluster::new(),
             on_call: Box::new(|_| Err(ClusterError::UnknownRequest)),
             on_signal: SignalOutcome::Done,
+            last_contact_ms: 0,
             proposed: Mutex::default(),
         }
     }
@@ -79,7 +82,10 @@ impl Cluster for ScriptedCluster {
 
 impl ClusterStatus for ScriptedCluster {
     fn status(&self) -> Status {
-        self.inner.status()
+        Status {
+            last_contact_ms: self.last_contact_ms,
+            ..self.inner.status()
+        }
     }
 }
 
