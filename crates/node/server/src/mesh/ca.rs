@@ -67,8 +67,8 @@ fn parse_stored(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, Me
 }
 
 /// Fails if the stored configuration is invalid, in which case [`settings`] ignores it.
-pub(super) fn check_stored(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
-    parse_stored(view.mesh_ca(), server.mesh().settings.lifetimes)?;
+pub(super) fn check_stored(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<(), MeshError> {
+    parse_stored(ca, file_lifetimes)?;
     Ok(())
 }
 

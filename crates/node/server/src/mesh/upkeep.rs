@@ -11,7 +11,9 @@ use tribune_mesh_ca_rotation::datacenters::Enrollment;
 use tribune_mesh_ca_rotation::holds::Countdown;
 use tribune_mesh_ca_rotation::renewal::{self, RootRenewal};
 use tribune_mesh_ca_rotation::retirement;
-use tribune_state::{Caller, View};
+use tribune_pki::built_in::Lifetimes;
+use tribune_state::Caller;
+use tribune_state::connect::MeshCa;
 
 use super::{MeshHost as _, ca, ledger};
 use crate::Server;
@@ -68,7 +70,7 @@ impl RootMaintenance {
     /// 3. Replaces the active root if it is old enough to be renewed.
     async fn step(&mut self, server: &Server, clock: Clock) -> Result<(), ClusterError> {
         let view = server.view();
-        self.report_invalid_config(server, &view);
+        self.report_invalid_config(view.mesh_ca(), server.mesh().settings.lifetimes);
         let context = ca::context(server, &view);
         let mut commands = self.enrollment.step(context, &server.wan_datacenters());
         commands.extend(self.countdown.step(context, clock.now()));
@@ -88,8 +90,8 @@ impl RootMaintenance {
         Ok(())
     }
 
-    fn report_invalid_config(&mut self, server: &Server, view: &View) {
-        let checked = ca::check_stored(server, view);
+    fn report_invalid_config(&mut self, stored: &MeshCa, file_lifetimes: Lifetimes) {
+        let checked = ca::check_stored(stored, file_lifetimes);
         if let Err(error) = &checked
             && !self.has_reported_config
         {
@@ -126,5 +128,44 @@ impl RootMaintenance {
             );
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_fixtures::log::TestLog;
+    use tribune_state::Secret;
+
+    use super::*;
+
+    #[test]
+    fn an_invalid_configuration_is_reported_once_until_it_is_fixed() {
+        let valid = r#"{"LeafCertTTL": "2h"}"#;
+        let invalid = r#"{"LeafCertTTL": "soon"}"#;
+        let (log, _guard) = TestLog::start();
+        let mut maintenance = RootMaintenance::default();
+
+        for (config, warnings_so_far) in [
+            (valid, 0),
+            (invalid, 1),
+            (invalid, 1),
+            (valid, 1),
+            (invalid, 2),
+        ] {
+            let stored = MeshCa {
+                config: Some(Secret::new(config.to_owned())),
+                ..MeshCa::default()
+            };
+            maintenance.report_invalid_config(&stored, Lifetimes::default());
+            assert_eq!(log.with("WARN").len(), warnings_so_far, "{config}");
+        }
+
+        for warning in log.with("WARN") {
+            assert!(warning.contains("'LeafCertTTL'"), "{warning}");
+            assert!(
+                warning.contains("tribune connect ca set-config"),
+                "{warning}"
+            );
+        }
     }
 }
