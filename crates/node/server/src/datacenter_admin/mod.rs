@@ -88,6 +88,8 @@ pub(super) async fn remove(server: &LocalServer<'_>, name: &str) -> Result<(), R
     if name == server.datacenter {
         return Err(RemovalError::Own);
     }
+    // Only a primary that owns this datacenter's tokens is protected. Without ACLs, a dead primary
+    // can be removed, and another datacenter can still be promoted afterwards.
     if server.primary.as_deref() == Some(name) {
         return Err(RemovalError::Primary);
     }

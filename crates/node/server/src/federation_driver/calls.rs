@@ -20,7 +20,7 @@ use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read};
 use tribune_federation::{FederationStatus, Peer, promotion};
 use tribune_state::acl::{Denial, Resource};
 use tribune_state::backup::tokens::fingerprint;
-use tribune_state::copies::{Claim, RowId};
+use tribune_state::replication::{Claim, RowId};
 use tribune_state::{Caller, Command, Permissions, Query, Source};
 
 use super::reconcile::{self, ATTEMPTS_MAX};

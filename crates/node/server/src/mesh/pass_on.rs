@@ -113,7 +113,8 @@ async fn send_to_primary(
 ///   replaced by the primary's index of the entry.
 /// - `cas` matches the local entry, but the primary does not have the same content. `cas` is
 ///   replaced by an index that never matches, so that the write fails.
-/// - `cas` does not match the local entry. It is forwarded unchanged.
+/// - `cas` does not match the local entry. It is forwarded unchanged, because the client may have
+///   read that index from the primary.
 async fn with_primary_index(
     server: &dyn MeshHost,
     primary: &str,

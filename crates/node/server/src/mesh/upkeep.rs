@@ -13,7 +13,7 @@ use tribune_mesh_ca_rotation::renewal::{self, RootRenewal};
 use tribune_mesh_ca_rotation::retirement;
 use tribune_pki::built_in::Lifetimes;
 use tribune_state::Caller;
-use tribune_state::connect::MeshCa;
+use tribune_state::mesh_ca::MeshCa;
 
 use super::{MeshHost as _, ca, ledger};
 use crate::Server;
