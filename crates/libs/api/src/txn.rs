@@ -108,6 +108,7 @@ pub struct TxnAnswer {
 #[serde(default, rename_all = "PascalCase")]
 pub struct QueryMeta {
     pub index: u64,
+    /// How long ago the server last heard from the leader, in nanoseconds.
     pub last_contact: u64,
     pub known_leader: bool,
     pub consistency_level: String,

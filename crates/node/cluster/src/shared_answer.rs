@@ -192,14 +192,12 @@ impl SharedAnswer {
 
     /// Caches `bytes`, this answer serialized in the format called `name`. If too many formats are
     /// cached, the oldest is evicted.
-    ///
-    /// The bytes are added to the answer's memory accounting. They are not subtracted on eviction,
-    /// so that accounting can overstate the real size.
     fn cache_named(&self, name: &str, bytes: Bytes) -> Bytes {
         self.answer.add_bytes(name.len() + bytes.len());
         let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
         if named.len() >= NAMED_ENCODINGS_MAX {
-            named.remove(0);
+            let (evicted_name, evicted) = named.remove(0);
+            self.answer.remove_bytes(evicted_name.len() + evicted.len());
         }
         named.push((name.into(), bytes.clone()));
         bytes
@@ -307,6 +305,7 @@ impl<T> Deref for Rows<T> {
 
 #[cfg(test)]
 mod tests {
+    use tribune_replica::requests::answer_cache::CacheSize;
     use tribune_state::config_entry::EntryRow;
     use tribune_state::replication::{
         EpochIndex, RowVersion, SourceChanges, SourceHead, VersionedRow,
@@ -314,6 +313,29 @@ mod tests {
     use tribune_state::{Body, Index, LogIndex, Secret};
 
     use super::*;
+
+    #[test]
+    fn an_evicted_encoding_no_longer_counts_towards_the_cache() {
+        let answer = Answer {
+            index: Index(1),
+            index_without_wait: Index(1),
+            at: LogIndex(1),
+            body: Body::ConnectRoots(Vec::new()),
+            is_filtered: false,
+        };
+        let cache_size = Arc::new(CacheSize::default());
+        let answer = SharedAnswer::from(CountedAnswer::new(answer, cache_size.clone(), 0));
+        let without_encodings = cache_size.bytes();
+
+        for number in 0..2 * NAMED_ENCODINGS_MAX {
+            answer.cache_named(&format!("{number:04}"), Bytes::from_static(b"123456"));
+        }
+
+        let encodings_bytes = cache_size.bytes() - without_encodings;
+        assert_eq!(encodings_bytes, NAMED_ENCODINGS_MAX * 10);
+        drop(answer);
+        assert_eq!(cache_size.bytes(), 0);
+    }
 
     #[test]
     fn the_bytes_for_agents_need_memory_once_and_as_long_as_the_answer_exists() {

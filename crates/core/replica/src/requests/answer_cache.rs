@@ -69,7 +69,7 @@ impl CacheSize {
 impl CountedAnswer {
     /// Wraps `answer`, and adds its size to `cache`, the counter of the cache's total size.
     /// `overhead_bytes` is the memory that the cached answer needs besides its rows.
-    fn new(answer: Answer, cache: Arc<CacheSize>, overhead_bytes: usize) -> CountedAnswer {
+    pub fn new(answer: Answer, cache: Arc<CacheSize>, overhead_bytes: usize) -> CountedAnswer {
         let counted = CountedAnswer {
             answer,
             cache: Some(cache),
@@ -88,6 +88,14 @@ impl CountedAnswer {
         if let Some(cache) = &self.cache {
             cache.0.fetch_add(bytes, Ordering::Relaxed);
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Stops counting bytes that were counted with `add_bytes`, and have now been freed.
+    pub fn remove_bytes(&self, bytes: usize) {
+        if let Some(cache) = &self.cache {
+            cache.0.fetch_sub(bytes, Ordering::Relaxed);
+            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 }
