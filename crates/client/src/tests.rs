@@ -763,6 +763,30 @@ async fn a_release_that_an_election_has_dropped_is_repeated() {
 }
 
 #[tokio::test]
+async fn a_release_fails_if_the_token_is_deleted_after_a_dropped_write() {
+    let server = LockServer::new();
+    let is_token_deleted = Arc::new(AtomicBool::new(false));
+    let fake = Fake::new(move |request| {
+        let server = server.clone();
+        let is_token_deleted = is_token_deleted.clone();
+        async move {
+            if is_token_deleted.load(Ordering::Relaxed) {
+                return respond(403, 0, "ACL not found");
+            }
+            if request.line.contains("release=") {
+                is_token_deleted.store(true, Ordering::Relaxed);
+                return respond(500, 0, "No cluster leader");
+            }
+            server.answer(request).await
+        }
+    })
+    .await;
+    let held = soon(fake.client().lock("l").acquire()).await.unwrap();
+    let error = soon(held.release()).await.unwrap_err();
+    assert_eq!(error.status(), Some(403));
+}
+
+#[tokio::test]
 async fn a_lost_lock_is_reported() {
     let server = LockServer::new();
     let fake = server.fake().await;

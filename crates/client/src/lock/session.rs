@@ -94,7 +94,10 @@ impl LockSession {
         self.alive.confirm(sent);
         let lock = self.lock.clone();
         let id = self.id().to_owned();
-        self.alive.lose_after(watch_until_lost(lock, id));
+        self.alive.lose_after(async move {
+            // A key that can no longer be read counts as lost too.
+            let _ = watch_until_lost(lock, id).await;
+        });
         let lock = self.lock.clone();
         let id = self.id().to_owned();
         self.alive.after_loss(async move {
@@ -189,13 +192,16 @@ async fn release_key_with_retries(
         Err(error @ Error::Status { .. }) if error.is_transient() => {
             tokio::select! {
                 biased;
-                // The watch also ends if the key cannot be read any more.
-                () = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
+                // A failed watch says nothing about the key, so the retries then decide alone.
+                Ok(()) = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
                 retried = timeout(time_max, repeat_release(lock, session, time_max)) => {
                     // The first request to release the key may have taken effect despite its error.
                     // A retry would then report that the session did not hold the key. So return
                     // `true` after any successful retry, whatever the retry has reported.
-                    if retried.is_ok() { Ok(true) } else { Err(error) }
+                    match retried {
+                        Ok(outcome) => outcome.map(|()| true),
+                        Err(_elapsed) => Err(error),
+                    }
                 }
             }
         }
@@ -203,12 +209,15 @@ async fn release_key_with_retries(
     }
 }
 
-/// Retries releasing the key until a request succeeds. The caller must apply a timeout.
-async fn repeat_release(lock: &Lock, session: &str, time_max: Duration) {
+/// Retries releasing the key until a request succeeds or fails permanently. The caller must apply a
+/// timeout.
+async fn repeat_release(lock: &Lock, session: &str, time_max: Duration) -> Result<(), Error> {
     loop {
         sleep(RETRY_PAUSE).await;
-        if release_key(lock, session, time_max).await.is_ok() {
-            return;
+        match release_key(lock, session, time_max).await {
+            Ok(_) => return Ok(()),
+            Err(error) if error.is_transient() => {}
+            Err(error) => return Err(error),
         }
     }
 }
@@ -247,10 +256,10 @@ async fn destroy_with_retries(lock: Lock, session: String, releases_key: bool) {
     }
 }
 
-/// Waits until `session` no longer holds the key, or until reading the key fails permanently.
+/// Waits until `session` no longer holds the key. Fails if reading the key fails permanently.
 /// Transient errors are retried without a limit. That is safe, because a separate timer reports the
 /// lock as lost if the session cannot be renewed in time.
-async fn watch_until_lost(lock: Lock, session: String) {
+async fn watch_until_lost(lock: Lock, session: String) -> Result<(), Error> {
     // While the index is 0, the read returns at once. Otherwise it waits for a change.
     let mut index = 0;
     loop {
@@ -270,7 +279,7 @@ async fn watch_until_lost(lock: Lock, session: String) {
                     .as_ref()
                     .is_some_and(|pair| pair.session == session);
                 if !is_held {
-                    return;
+                    return Ok(());
                 }
                 index = next_index(index, found.meta.index);
             }
@@ -278,7 +287,7 @@ async fn watch_until_lost(lock: Lock, session: String) {
                 index = 0;
                 sleep(RETRY_PAUSE).await;
             }
-            Err(_) => return,
+            Err(error) => return Err(error),
         }
     }
 }
