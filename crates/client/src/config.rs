@@ -356,7 +356,7 @@ fn is_tls_scheme(scheme: &str) -> Result<bool, Error> {
 
 /// Parses the `host:port` part of `address`. The whole address is only needed for error messages.
 fn parse_authority<'a>(authority: &'a str, address: &str) -> Result<(&'a str, Option<u16>), Error> {
-    if authority.is_empty() || authority.contains('@') {
+    if authority.is_empty() || authority.contains('@') || has_bad_brackets(authority) {
         return Err(bad_address(address));
     }
     if let Some(bracketed) = with_brackets(authority) {
@@ -374,6 +374,17 @@ fn parse_authority<'a>(authority: &'a str, address: &str) -> Result<(&'a str, Op
     // An address with only a port, such as `:8500`, refers to this machine.
     let host = if host.is_empty() { HOST_DEFAULT } else { host };
     Ok((host, port))
+}
+
+/// Returns true if `authority` starts with a bracket, but is neither `[host]` nor `[host]:port`.
+fn has_bad_brackets(authority: &str) -> bool {
+    if !authority.starts_with('[') {
+        return false;
+    }
+    let Some((_, after_host)) = authority.split_once(']') else {
+        return true;
+    };
+    !after_host.is_empty() && !after_host.starts_with(':')
 }
 
 /// Splits `host:port` into the host, without IPv6 brackets, and the port if there is one.
@@ -502,6 +513,13 @@ mod tests {
     #[test]
     fn unusable_addresses_are_refused() {
         for text in ["ftp://a", "a:port", "http://", "http:///v1", ":", "a:70000"] {
+            assert!(Endpoint::parse(text, false).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_mistyped_ipv6_address_does_not_get_the_default_port() {
+        for text in ["[::1]8500", "http://[::1]8500/v", "[::1:8500", "[::1]x:9"] {
             assert!(Endpoint::parse(text, false).is_err(), "{text}");
         }
     }
