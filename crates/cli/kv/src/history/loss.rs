@@ -127,7 +127,7 @@ fn search_history(
         let is_too_old = oldest_kept.is_some_and(|oldest| Duration::from_millis(time_ms) < oldest);
         is_too_many || is_too_old
     };
-    let found = has_version(requests, would_be_deleted);
+    let found = has_version(|before| read_page(requests, before), would_be_deleted);
     let has_seen_versions = !changes_by_key.is_empty();
     match found {
         Some(true) => Some(Loss::Certain),
@@ -144,49 +144,115 @@ fn search_history(
 /// Returns `Some(true)` as soon as `matches` returns true, and `Some(false)` if it never does.
 ///
 /// Returns `None` if the answer is unknown. That is the case if a request fails, or if nothing has
-/// matched and the final response says that ACLs have hidden some keys.
-fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool) -> Option<bool> {
-    let limit = PAGE_VERSIONS.to_string();
+/// matched and some versions may be unseen: the final response says that ACLs have hidden some
+/// keys, or a single write fills a whole page.
+fn has_version(
+    read_page: impl Fn(u64) -> Option<Page>,
+    mut matches: impl FnMut(KeyVersion) -> bool,
+) -> Option<bool> {
     // The history is read in pages, newest first. Each page has the versions below this index.
     let mut before = u64::MAX;
+    let mut may_have_skipped = false;
     loop {
-        let before_text = before.to_string();
-        let query = [
-            ("history", ""),
-            ("values", "false"),
-            ("limit", &limit),
-            ("before", &before_text),
-        ];
-        let answer = requests
-            .wait(raw::read(&requests.client, (KV, ""), &query).answer())
-            .ok()?;
-        let mut page: Vec<KeyVersion> = decode(answer.value).ok()?;
-        let is_last_page = page.len() < PAGE_VERSIONS;
+        let Page {
+            mut versions,
+            is_filtered_by_acl,
+        } = read_page(before)?;
+        let is_last_page = versions.len() < PAGE_VERSIONS;
         if is_last_page {
-            if page.into_iter().any(&mut matches) {
+            if versions.into_iter().any(&mut matches) {
                 return Some(true);
             }
-            if answer.meta.filtered_by_acl {
+            if is_filtered_by_acl || may_have_skipped {
                 return None;
             }
             return Some(false);
         }
-        let first_index = page.first()?.index;
-        let last_index = page.last()?.index;
+        let first_index = versions.first()?.index;
+        let last_index = versions.last()?.index;
         if first_index == last_index {
             // A single write changed so many keys that it fills the whole page, and the rest of its
             // keys cannot be requested. Check only the keys on this page, and continue with older
             // writes.
+            may_have_skipped = true;
             before = last_index;
         } else {
             // One write can change several keys, whose versions then share an index. The page may
             // contain only some of the versions at `last_index`, so drop them here and read them
             // all with the next page.
-            page.retain(|version| version.index != last_index);
+            versions.retain(|version| version.index != last_index);
             before = last_index + 1;
         }
-        if page.into_iter().any(&mut matches) {
+        if versions.into_iter().any(&mut matches) {
             return Some(true);
         }
+    }
+}
+
+/// One response from the history of all keys.
+struct Page {
+    /// At most `PAGE_VERSIONS` versions, newest first.
+    versions: Vec<KeyVersion>,
+    is_filtered_by_acl: bool,
+}
+
+/// Reads the newest versions whose index is below `before`. Returns `None` if the request fails.
+fn read_page(requests: &Requests, before: u64) -> Option<Page> {
+    let limit = PAGE_VERSIONS.to_string();
+    let before = before.to_string();
+    let query = [
+        ("history", ""),
+        ("values", "false"),
+        ("limit", &limit),
+        ("before", &before),
+    ];
+    let answer = requests
+        .wait(raw::read(&requests.client, (KV, ""), &query).answer())
+        .ok()?;
+    Some(Page {
+        versions: decode(answer.value).ok()?,
+        is_filtered_by_acl: answer.meta.filtered_by_acl,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Searches for `key` in a history that has a write of the key `old`, followed by one write of
+    /// `key_count` keys, which are numbered from 0.
+    fn search(key_count: usize, key: &str) -> Option<bool> {
+        let version = |key: String, index| KeyVersion {
+            key,
+            index,
+            ..KeyVersion::default()
+        };
+        let mut history: Vec<_> = (0..key_count)
+            .map(|number| version(number.to_string(), 2))
+            .collect();
+        history.push(version("old".to_owned(), 1));
+        let read_page = |before| {
+            let older = history.iter().filter(|version| version.index < before);
+            Some(Page {
+                versions: older.take(PAGE_VERSIONS).cloned().collect(),
+                is_filtered_by_acl: false,
+            })
+        };
+        has_version(read_page, |version| version.key == key)
+    }
+
+    #[test]
+    fn a_history_of_several_pages_is_searched_completely() {
+        assert_eq!(search(PAGE_VERSIONS - 1, "old"), Some(true));
+        assert_eq!(search(PAGE_VERSIONS - 1, "absent"), Some(false));
+    }
+
+    #[test]
+    fn a_write_that_exceeds_a_page_leaves_the_answer_unknown_unless_a_version_matches() {
+        let key_count = PAGE_VERSIONS + 1;
+        assert_eq!(search(key_count, "0"), Some(true));
+        assert_eq!(search(key_count, "old"), Some(true));
+        let key_beyond_page = PAGE_VERSIONS.to_string();
+        assert_eq!(search(key_count, &key_beyond_page), None);
     }
 }
