@@ -28,9 +28,10 @@ const PAIRS_MAX: usize = 4096;
 /// `Report::Traffic` lists at most this many pairs for incoming calls, and as many again for
 /// outgoing calls. That keeps the report below the agent's limit on the size of a request, even if
 /// every pair includes latencies.
-///
-/// `Report::Calls` needs no such limit, because it has only a few numbers for each pair.
 const REPORTED_PAIRS_MAX: usize = 100;
+/// The most bytes of callers' names in one `Report::Calls`. With the few numbers for each of up to
+/// `PAIRS_MAX` callers, the report stays below the agent's limit of 1 MiB for a request.
+const REPORTED_NAMES_BYTES_MAX: usize = 256 << 10;
 /// The most warnings with the same message that are logged per period of `PERIOD_S`.
 const WARNINGS_MAX: usize = 20;
 
@@ -305,9 +306,7 @@ impl State {
 /// `Report::Traffic`, and the proxy must then send a second request with `Report::Calls`. To avoid
 /// that, this function uses `Report::Calls` whenever that format can hold all the data.
 fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
-    let has_only_counts =
-        |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;
-    if calls.sent.is_empty() && calls.received.iter().all(has_only_counts) {
+    if fits_report_of_counts(&calls) {
         let counts = calls.counts();
         return vec![Report::Calls(calls.service, counts)];
     }
@@ -322,6 +321,20 @@ fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
         })));
     }
     reports
+}
+
+/// Returns true if a single `Report::Calls` can hold all of `calls`.
+fn fits_report_of_counts(calls: &CallReport) -> bool {
+    let has_only_counts =
+        |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;
+    let names_bytes: usize = calls
+        .received
+        .iter()
+        .map(|received| received.source.len())
+        .sum();
+    calls.sent.is_empty()
+        && calls.received.iter().all(has_only_counts)
+        && names_bytes <= REPORTED_NAMES_BYTES_MAX
 }
 
 /// Logs an error if less than a twentieth of a certificate's lifetime is left.
@@ -459,5 +472,27 @@ mod tests {
             (sources.len(), &*sources[0].0, sources[0].1.requests),
             (PAIRS_MAX + 1, "*", 2)
         );
+    }
+
+    #[test]
+    fn many_callers_with_long_names_are_reported_within_the_agents_limit() {
+        const AGENT_BODY_BYTES_MAX: usize = 1 << 20;
+        let monitor = Monitor::new("db-proxy");
+        for number in 0..PAIRS_MAX {
+            monitor
+                .counters(Role::Inbound, "db", &format!("{number:0>250}"))
+                .add_request(true);
+        }
+        let mut reported_callers = 0;
+        for report in monitor.tick() {
+            let body_bytes = serde_json::to_vec(&report).unwrap().len();
+            assert!(body_bytes <= AGENT_BODY_BYTES_MAX, "{body_bytes}");
+            reported_callers += match report {
+                Report::Calls(_, sources) => sources.len(),
+                Report::Traffic(calls) => calls.received.len(),
+                _ => 0,
+            };
+        }
+        assert_eq!(reported_callers, PAIRS_MAX);
     }
 }
