@@ -5,15 +5,13 @@ use tribune_cli_base::output::indented;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, failed, message};
 use tribune_config::{hcl, json};
 use tribune_mesh_model::codec::{self, Opaque};
-use tribune_mesh_model::entry::{DecodeError, Entry};
+use tribune_mesh_model::entry::{DecodeError, Entry, LISTED_ERRORS_MAX};
 use tribune_mesh_rules::warnings;
 
 use super::{Agent, read_text};
 
 const ROUTE: &str = "/v1/config/";
 const UNDECODABLE: &str = "Failed to decode config entry input";
-/// An error lists at most this many undecodable fields, as the agent's error does.
-const LISTED_FIELDS_MAX: usize = 20;
 const KIND: Flag = Flag::text("kind", "The kind of entry, such as service-defaults.");
 const NAME: Flag = Flag::text("name", "The name of the entry.");
 const CAS: Flag = Flag::bool(
@@ -150,7 +148,7 @@ fn load(console: &mut Console, path: &str) -> Result<Entry, Failure> {
 /// new line.
 fn decode_failure(error: DecodeError) -> Failure {
     let text = match &error {
-        DecodeError::Mistakes(fields) => message::field_list(fields.iter().take(LISTED_FIELDS_MAX)),
+        DecodeError::Mistakes(fields) => message::field_list(fields.iter().take(LISTED_ERRORS_MAX)),
         // This error's message already quotes and escapes each unknown key.
         DecodeError::UnknownKeys(_) => error.to_string(),
         other => message::escape_message(&other.to_string()),

@@ -38,7 +38,7 @@ pub type StringMap = BTreeMap<String, String>;
 pub type OpaqueMap = BTreeMap<String, Opaque>;
 
 /// An error message lists at most this many mistakes.
-const ERRORS_MAX: usize = 20;
+pub const LISTED_ERRORS_MAX: usize = 20;
 
 /// Why a JSON document is not a valid entry. Source of the messages: recordings config_entry/.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -165,7 +165,7 @@ fn default_to_tcp(protocol: &mut Keyword<Protocol>) {
 fn mistake_lines(mistakes: &[Mistake]) -> String {
     mistakes
         .iter()
-        .take(ERRORS_MAX)
+        .take(LISTED_ERRORS_MAX)
         .map(Mistake::to_string)
         .collect::<Vec<_>>()
         .join("\n")
@@ -176,7 +176,7 @@ pub fn error_list(errors: &[impl ToString]) -> String {
     let line = |error: &dyn ToString| format!("\t* {}\n", error.to_string());
     let lines: String = errors
         .iter()
-        .take(ERRORS_MAX)
+        .take(LISTED_ERRORS_MAX)
         .map(|error| line(error))
         .collect();
     let plural = if errors.len() == 1 { "" } else { "s" };
