@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use tribune_api::flags::FlagError;
+
 use super::console::Console;
 use super::flags::{Flag, Parsed};
 use super::words::WordRule;
@@ -59,6 +61,9 @@ pub struct Failure {
     pub text: Option<String>,
     /// True if the command's help is printed with the error.
     pub shows_usage: bool,
+    /// The name of the unknown flag that caused the failure, so that a similar one can be
+    /// suggested.
+    pub unknown_flag: Option<String>,
 }
 
 impl Failure {
@@ -83,6 +88,7 @@ impl Failure {
             code: 1,
             text: Some(text.into()),
             shows_usage: false,
+            unknown_flag: None,
         }
     }
 
@@ -92,6 +98,7 @@ impl Failure {
             code: 1,
             text: None,
             shows_usage: true,
+            unknown_flag: None,
         }
     }
 
@@ -103,12 +110,22 @@ impl Failure {
         }
     }
 
+    /// Creates the failure for a command line whose flags are refused. It shows the command's help.
+    pub fn of_flag_error(error: FlagError) -> Self {
+        let mut failure = Failure::with_usage(error.to_string());
+        if let FlagError::Unknown(name) = error {
+            failure.unknown_flag = Some(name);
+        }
+        failure
+    }
+
     /// Creates a failure without a message, for a command that has already printed its errors.
     pub fn code(code: u8) -> Self {
         Failure {
             code,
             text: None,
             shows_usage: false,
+            unknown_flag: None,
         }
     }
 }

@@ -5,7 +5,7 @@
 //! and refuses any more, unless its [`WordRule`] allows a warning instead. The program omits these
 //! warnings only when it is invoked as `consul`.
 
-use tribune_api::flags::{FlagError, parse_bool};
+use tribune_api::flags::parse_bool;
 
 use crate::command::{Command, Failure};
 use crate::flags::{Flag, Kind, Parsed, parse};
@@ -97,8 +97,7 @@ pub fn read(command: &Command, arguments: &[String]) -> Result<CommandLine, Fail
 
 fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, Failure> {
     let known_flags = command.all_flags();
-    let bad_flag = |error: FlagError| Failure::with_usage(error.to_string());
-    let mut flags = parse(&known_flags, arguments).map_err(bad_flag)?;
+    let mut flags = parse(&known_flags, arguments).map_err(Failure::of_flag_error)?;
     // Find the argument right before the first positional one. The positional arguments come last,
     // so count back from the end.
     let before_words = arguments
@@ -119,7 +118,9 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         WordRule::Program => {}
         WordRule::AsInUsage => require_usage(command, &flags.words, misplaced_note)?,
         WordRule::FlagsAnywhere => {
-            flags = flags.with_later_flags(&known_flags).map_err(bad_flag)?;
+            flags = flags
+                .with_later_flags(&known_flags)
+                .map_err(Failure::of_flag_error)?;
             require_usage(command, &flags.words, None)?;
         }
         WordRule::CountedByCommand => {
