@@ -133,6 +133,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let follow_agent = stream::follow(agent.client.clone(), name, update_sender);
         let outcome = tokio::select! {
             why = follow_agent => Err(failed("Error starting the proxy")(why)),
+            // Polling `proxy` runs it. Outside an agent, it does not end while `update_sender`
+            // exists, so every shutdown goes through one of the other branches.
             () = &mut proxy => return Ok(()),
             () = exit_signals.next() => Ok(()),
         };

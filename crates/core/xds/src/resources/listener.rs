@@ -499,9 +499,10 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
         // deregistered, so more listeners must be closed:
         //
         // - A proxy with a service identity closes the listeners for its exposed HTTP paths, but
-        //   keeps those for its upstreams. Sidecars and ingress gateways always have an identity. A
-        //   terminating gateway has one if a service is linked to it.
+        //   keeps those for its upstreams. A sidecar always has an identity. A terminating gateway
+        //   has one if a service is linked to it, and `labels` already covers all its listeners.
         // - A proxy without an identity closes all listeners. The empty prefix matches every name.
+        //   This includes ingress gateways, whose partial configuration is always empty.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {
