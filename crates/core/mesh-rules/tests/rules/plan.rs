@@ -282,3 +282,19 @@ fn a_running_gateway_is_warned_of_a_service_without_sni() {
         "{warnings:?}"
     );
 }
+
+#[test]
+fn envoy_is_not_warned_of_settings_that_only_the_built_in_proxy_ignores() {
+    let config = json!({ "local_idle_timeout_ms": 1 });
+    let proxy = json!({ "DestinationServiceName": "web", "Mode": "transparent", "Config": config });
+    let sidecar = json!({ "Kind": "connect-proxy", "Service": "web-proxy", "Proxy": proxy });
+    let plan = plan_of(sidecar, &[]);
+    let [for_all, for_built_in] = &*plan.warnings else {
+        panic!("{:?}", plan.warnings)
+    };
+    assert!(
+        for_built_in.contains("local_idle_timeout_ms"),
+        "{for_built_in}"
+    );
+    assert_eq!(plan.warnings_for_envoy().collect::<Vec<_>>(), [for_all]);
+}
