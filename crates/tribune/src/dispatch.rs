@@ -10,7 +10,6 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use tribune_api::flags::FlagError;
 use tribune_cli_base::words::warning_for_ignored;
 use tribune_cli_base::{Command, Console, Failure, Run, WordRule, flags, help};
 
@@ -141,7 +140,7 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
     };
     let code = match run_command(console, command, rest) {
         Ok(()) => 0,
-        Err(failure) => report(console, command, rest, failure),
+        Err(failure) => report(console, command, failure),
     };
     // The hint is printed last, so that it is visible below a long usage text.
     if let Some(hint) = hint(console, command, rest, code) {
@@ -276,7 +275,7 @@ fn warn_unless_consul(console: &mut Console, warnings: &[String]) {
 
 /// Prints a command's failure and returns its exit code. The error comes first, where scripts
 /// expect it. If the usage is shown, the error is repeated below it, where a person will see it.
-fn report(console: &mut Console, command: &Command, arguments: &[String], failure: Failure) -> u8 {
+fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
     if let Some(text) = &failure.text {
         console.error_lines(text);
     }
@@ -293,7 +292,10 @@ fn report(console: &mut Console, command: &Command, arguments: &[String], failur
     if failure.shows_usage {
         console.eprint(&help::command(console.program(), command, COMMANDS));
         if let Some(text) = &failure.text {
-            let suffix = match nearest_flag(command, arguments) {
+            let nearest_flag = failure
+                .unknown_flag
+                .and_then(|name| suggestion::flag(command, &name));
+            let suffix = match nearest_flag {
                 Some(flag) => format!("; did you mean -{flag}?"),
                 None => String::new(),
             };
@@ -301,29 +303,4 @@ fn report(console: &mut Console, command: &Command, arguments: &[String], failur
         }
     }
     failure.code
-}
-
-/// If `arguments` are refused because of an unknown flag, returns a similar flag of the command.
-fn nearest_flag(command: &Command, arguments: &[String]) -> Option<&'static str> {
-    match check_flags(command, arguments) {
-        Err(FlagError::Unknown(name)) => suggestion::flag(command, &name),
-        _ => None,
-    }
-}
-
-/// Parses the flags again in the same way as the command, to get a typed `FlagError`. The `Failure`
-/// that the command returns holds only the error's text.
-fn check_flags(command: &Command, arguments: &[String]) -> Result<(), FlagError> {
-    match command.run {
-        Run::Parent => Ok(()),
-        Run::Agent(_) => tribune_cli_agent::agent::check_flags(arguments),
-        Run::Flags(_) => {
-            let known_flags = command.all_flags();
-            let parsed = flags::parse(&known_flags, arguments)?;
-            if command.word_rule == WordRule::FlagsAnywhere {
-                parsed.with_later_flags(&known_flags)?;
-            }
-            Ok(())
-        }
-    }
 }

@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use tribune_api::flags::FlagError;
 use tribune_cli_base::{Command, Console, Failure, Run};
 use tribune_config::parse_agent_args;
 
@@ -27,18 +26,10 @@ that have no effect yet.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/config/validate.txt.
 fn run(_console: &mut Console, words: &[String]) -> Result<(), Failure> {
-    check_flags(words).map_err(|error| Failure::with_usage(error.to_string()))?;
+    parse_agent_args(words).map_err(Failure::of_flag_error)?;
     if tribune_agent::run(words) == ExitCode::SUCCESS {
         Ok(())
     } else {
         Err(Failure::code(1))
     }
-}
-
-/// Checks the arguments of a command that takes an agent's flags.
-///
-/// # Errors
-/// A flag is unknown or has a bad value.
-pub fn check_flags(words: &[String]) -> Result<(), FlagError> {
-    parse_agent_args(words).map(drop)
 }

@@ -61,7 +61,7 @@ fn run(console: &mut Console, user_flags: &[String]) -> Result<(), Failure> {
     // The user's flags come last, so that they override the demo's.
     let mut flags = agent_flags(&fleet, sync_folder.as_ref().map(|folder| folder.path()));
     flags.extend_from_slice(user_flags);
-    let args = parse_agent_args(&flags).map_err(|error| Failure::with_usage(error.to_string()))?;
+    let args = parse_agent_args(&flags).map_err(Failure::of_flag_error)?;
     let config = load(&args, &Machine)
         .map_err(|errors| Failure::multiline(errors.to_string()))?
         .config;
