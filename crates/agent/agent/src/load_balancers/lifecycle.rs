@@ -1,46 +1,139 @@
 //! The lifecycle of every load balancer: it is prepared, started, changed by reloads, and stopped.
 //! Each stage has a type:
-//! 1. A [`RouteSource`] is a balancer's configuration. Preparing it reads the files that it names.
+//! 1. Preparing a `BalancerConfig` reads the files that it names.
 //! 2. The resulting `PreparedSettings` start a new balancer, or change a running one.
 //! 3. A running `Balancer` is finally split into the parts of `Stopping`.
 //!
+//! Only this file tells the two kinds of balancer apart.
+//!
 //! Invariant: preparing never affects a running balancer, so a reload can still be abandoned.
 
-use std::any::Any;
 use std::net::TcpListener;
 use std::sync::Arc;
 
 use tribune_balancer::LoadBalancer;
 use tribune_base::Failure;
-use tribune_base::task::{BoxFuture, Task};
+use tribune_base::task::{Task, boxed};
 use tribune_config::runtime::BalancerConfig;
-use tribune_front_door::{AgentApi, Location};
+use tribune_front_door::{AgentApi, FrontDoor, Location};
 use tribune_http_api::api::balancers::Observer;
 
 use super::draining::Draining;
+use super::front_door::PreparedFrontDoor;
+use super::observers::FrontDoorObserver;
+use super::plain::{self, Plain};
 
-/// Chooses where a balancer gets its routes and instances. A front door has a route table, built
-/// from its settings and from the tags of services. A plain balancer has none, because a table
-/// would make each request cost more. See ADR 39.
-pub(super) fn route_source(config: &BalancerConfig) -> &dyn RouteSource {
-    match config {
-        BalancerConfig::Plain(settings) => settings,
-        BalancerConfig::FrontDoor(front_door) => front_door,
+/// A running load balancer. A front door has a route table, built from its settings and from the
+/// tags of services. A plain balancer has none, because a table would make each request cost more.
+/// See ADR 39.
+pub(super) enum Balancer {
+    Plain(Box<Plain>),
+    FrontDoor(Box<FrontDoor>),
+}
+
+impl Balancer {
+    /// Returns true if a configuration reload must update this balancer even though its `settings`
+    /// have not changed, for example to read its files again.
+    pub fn needs_reload(&self, settings: &LoadBalancer) -> bool {
+        match self {
+            Balancer::Plain(plain) => plain.have_tls_files_changed(settings),
+            // A front door rereads its files and reopens its log on every reload.
+            Balancer::FrontDoor(_) => true,
+        }
+    }
+
+    /// Applies new settings to this running balancer. They must be for the same kind of balancer.
+    ///
+    /// Any listener that gets replaced is moved to `draining`, where it completes its open
+    /// requests.
+    pub fn change(
+        &mut self,
+        settings: PreparedSettings,
+        sockets: &[TcpListener],
+        draining: &mut Draining,
+    ) -> Result<(), Failure> {
+        match (self, settings) {
+            (Balancer::Plain(plain), PreparedSettings::Plain(ready)) => {
+                plain.change(*ready);
+                Ok(())
+            }
+            (Balancer::FrontDoor(front_door), PreparedSettings::FrontDoor(prepared)) => {
+                prepared.apply_to(front_door, sockets, draining)
+            }
+            _ => Err("the new settings are for another kind of load balancer".into()),
+        }
+    }
+
+    /// Returns the handle through which the HTTP API inspects this balancer.
+    pub fn observer(&self) -> Box<dyn Observer> {
+        match self {
+            Balancer::Plain(plain) => Box::new(plain.observer()),
+            Balancer::FrontDoor(front_door) => Box::new(FrontDoorObserver(front_door.observer())),
+        }
+    }
+
+    /// Begins to stop the balancer, without blocking. The caller finishes the job with the returned
+    /// value, by releasing the balancer's locks in the cluster and dropping its listeners.
+    pub fn stop(self) -> Stopping {
+        match self {
+            Balancer::Plain(plain) => Stopping {
+                // A plain balancer never acquires locks in the cluster.
+                release_locks: boxed(std::future::ready(())),
+                listeners: plain,
+            },
+            Balancer::FrontDoor(mut front_door) => {
+                let certificate_work = front_door.take_certificate_work();
+                Stopping {
+                    release_locks: boxed(certificate_work.stop()),
+                    listeners: front_door,
+                }
+            }
+        }
     }
 }
 
-/// The settings that tell a balancer where its routes and instances come from.
-pub(super) trait RouteSource: Sync {
-    fn description(&self) -> Description<'_>;
+/// A load balancer's settings, together with the contents of the files that they name. A value of
+/// this type can start a new balancer, or change a running one.
+pub(super) enum PreparedSettings {
+    Plain(Box<plain::Ready>),
+    FrontDoor(Box<PreparedFrontDoor>),
+}
 
-    /// Reads the files that the settings name. On a reload, `earlier` is the running balancer that
+impl PreparedSettings {
+    /// Reads the files that `config` names. On a reload, `earlier` is the running balancer that
     /// these settings will change.
-    fn prepare<'a>(
-        &'a self,
-        location: &'a Location,
-        api: &'a Arc<dyn AgentApi>,
-        earlier: Option<&'a dyn Balancer>,
-    ) -> BoxFuture<'a, Result<Box<dyn PreparedSettings>, Failure>>;
+    pub async fn new(
+        config: &BalancerConfig,
+        location: &Location,
+        api: &Arc<dyn AgentApi>,
+        earlier: Option<&Balancer>,
+    ) -> Result<PreparedSettings, Failure> {
+        match config {
+            BalancerConfig::Plain(settings) => {
+                let ready = plain::Ready::new(settings, location.instance.clone(), api.clone())?;
+                Ok(PreparedSettings::Plain(Box::new(ready)))
+            }
+            BalancerConfig::FrontDoor(config) => {
+                let earlier = match earlier {
+                    Some(Balancer::FrontDoor(front_door)) => Some(front_door.as_ref()),
+                    Some(Balancer::Plain(_)) | None => None,
+                };
+                // The future is boxed, so that the futures of all callers stay small.
+                let preparing = Box::pin(PreparedFrontDoor::new(config, location, api, earlier));
+                Ok(PreparedSettings::FrontDoor(Box::new(preparing.await?)))
+            }
+        }
+    }
+
+    /// Starts a balancer. `sockets` contains one socket for each address of the configuration.
+    pub fn start(self, sockets: &[TcpListener]) -> Result<Balancer, Failure> {
+        match self {
+            PreparedSettings::Plain(ready) => Ok(Balancer::Plain(Box::new(ready.start(sockets)?))),
+            PreparedSettings::FrontDoor(prepared) => {
+                Ok(Balancer::FrontDoor(Box::new(prepared.start(sockets)?)))
+            }
+        }
+    }
 }
 
 /// How a balancer appears in logs, errors and the status.
@@ -55,37 +148,26 @@ pub(super) struct Description<'a> {
     pub has_route_table: bool,
 }
 
-/// A load balancer's settings, together with the contents of the files that they name. A value of
-/// this type can start a new balancer, or change a running one.
-pub(super) trait PreparedSettings: Any + Send + Sync {
-    /// Starts a balancer. `sockets` contains one socket for each address of the configuration.
-    fn start(self: Box<Self>, sockets: &[TcpListener]) -> Result<Box<dyn Balancer>, Failure>;
-}
-
-/// A running load balancer.
-pub(super) trait Balancer: Any + Send + Sync {
-    /// Returns true if a configuration reload must update this balancer even though its `settings`
-    /// have not changed, for example to read its files again.
-    fn needs_reload(&self, settings: &LoadBalancer) -> bool;
-
-    /// Applies new settings to this running balancer. They must be for the same kind of balancer,
-    /// and so come from the same type of [`RouteSource`].
-    ///
-    /// Any listener that gets replaced is moved to `draining`, where it completes its open
-    /// requests.
-    fn change(
-        &mut self,
-        settings: Box<dyn PreparedSettings>,
-        sockets: &[TcpListener],
-        draining: &mut Draining,
-    ) -> Result<(), Failure>;
-
-    /// Returns the handle through which the HTTP API inspects this balancer.
-    fn observer(&self) -> Box<dyn Observer>;
-
-    /// Begins to stop the balancer, without blocking. The caller finishes the job with the returned
-    /// value, by releasing the balancer's locks in the cluster and dropping its listeners.
-    fn stop(self: Box<Self>) -> Stopping;
+impl Description<'_> {
+    pub fn of(config: &BalancerConfig) -> Description<'_> {
+        match config {
+            BalancerConfig::Plain(settings) => Description {
+                service: Some(&settings.service),
+                listener_names: vec![&settings.service],
+                written_address: Some(&settings.listen),
+                has_route_table: false,
+            },
+            BalancerConfig::FrontDoor(front_door) => {
+                let listeners = front_door.settings.listeners.iter();
+                Description {
+                    service: None,
+                    listener_names: listeners.map(|listener| listener.name.as_str()).collect(),
+                    written_address: None,
+                    has_route_table: true,
+                }
+            }
+        }
+    }
 }
 
 /// What remains to be done to stop a balancer.
@@ -95,14 +177,4 @@ pub(super) struct Stopping {
     pub release_locks: Task<()>,
     /// Serves until it is dropped. The drop blocks until the requests in progress are complete.
     pub listeners: Box<dyn Send>,
-}
-
-/// Recovers the concrete type of the settings that [`Balancer::change`] receives.
-pub(super) fn downcast<T: PreparedSettings>(
-    settings: Box<dyn PreparedSettings>,
-) -> Result<Box<T>, Failure> {
-    let settings: Box<dyn Any> = settings;
-    settings
-        .downcast()
-        .map_err(|_| "the new settings are for another kind of load balancer".into())
 }

@@ -34,7 +34,7 @@ use tribune_ordering::Order as _;
 
 use self::draining::Draining;
 use self::in_process::InProcess;
-use self::lifecycle::{Balancer, Description, PreparedSettings, route_source};
+use self::lifecycle::{Balancer, Description, PreparedSettings};
 pub use self::ports::listen;
 use crate::data_dir::persistent_path;
 
@@ -63,7 +63,7 @@ pub struct Prepared(Vec<PreparedBalancer>);
 
 struct Running {
     setup: Setup,
-    balancer: Box<dyn Balancer>,
+    balancer: Balancer,
 }
 
 /// The configuration of one balancer, and the sockets that it listens on.
@@ -82,7 +82,7 @@ struct PreparedBalancer {
     /// part of the new configuration. It is `None` if a new balancer must be started.
     reused_position: Option<usize>,
     /// The new settings, or `None` if the running balancer stays unchanged.
-    settings: Option<Box<dyn PreparedSettings>>,
+    settings: Option<PreparedSettings>,
 }
 
 impl LoadBalancers {
@@ -145,9 +145,8 @@ impl LoadBalancers {
         let settings = if running.is_some_and(|running| running.is_current(&config, &location)) {
             None
         } else {
-            let source = route_source(&config);
-            let balancer = running.map(|running| running.balancer.as_ref());
-            Some(source.prepare(&location, &self.api, balancer).await?)
+            let balancer = running.map(|running| &running.balancer);
+            Some(PreparedSettings::new(&config, &location, &self.api, balancer).await?)
         };
 
         let mut sockets = Vec::new();
@@ -222,7 +221,7 @@ impl LoadBalancers {
         owner: Owner<'_>,
         time_max: Duration,
     ) -> Result<TcpListener, Failure> {
-        let description = route_source(config).description();
+        let description = Description::of(config);
         let Owner::Agent(agent) = owner else {
             let address_text = match description.written_address {
                 Some(written) => written.to_owned(),
@@ -301,8 +300,8 @@ impl LoadBalancers {
     /// Changes a running balancer, or starts one.
     fn apply(
         &mut self,
-        settings: Box<dyn PreparedSettings>,
-        balancer: &mut Option<Box<dyn Balancer>>,
+        settings: PreparedSettings,
+        balancer: &mut Option<Balancer>,
         sockets: &[TcpListener],
     ) -> Result<(), Failure> {
         if let Some(running) = balancer {
@@ -394,7 +393,7 @@ impl Running {
 
 impl Setup {
     fn description(&self) -> Description<'_> {
-        route_source(&self.config).description()
+        Description::of(&self.config)
     }
 
     /// Describes the balancer by its addresses, for error messages.
@@ -498,7 +497,7 @@ mod tests {
             PreparedBalancer {
                 setup,
                 reused_position: None,
-                settings: Some(Box::new(ready)),
+                settings: Some(PreparedSettings::Plain(Box::new(ready))),
             }
         };
         let prepared = Prepared(vec![next("127.0.0.1:81"), next("127.0.0.1:82")]);

@@ -15,19 +15,16 @@ use tokio::task::JoinSet;
 use tribune_balancer::proxy::{Instances, Proxy, Rules, TlsConfigs};
 use tribune_balancer::{Instance, LoadBalancer};
 use tribune_base::Failure;
-use tribune_base::task::{BoxFuture, boxed};
+use tribune_base::task::boxed;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::TlsListener;
 use tribune_front_door::instances::{self, Source};
-use tribune_front_door::{AgentApi, Location, lifetime_until_expiry, start_proxy};
-use tribune_http_api::api::balancers::Observer;
+use tribune_front_door::{AgentApi, lifetime_until_expiry, start_proxy};
 
-use super::draining::Draining;
-use super::lifecycle::{Balancer, Description, PreparedSettings, RouteSource, Stopping, downcast};
 use super::observers::PlainObserver;
 
 /// A running load balancer without a table of routes.
-struct Plain {
+pub(super) struct Plain {
     /// The contents of the TLS files, kept so that a reload can tell whether they have changed.
     tls_contents: Vec<Vec<u8>>,
     proxy: Proxy,
@@ -42,30 +39,6 @@ pub(super) struct Ready {
     tls_contents: Vec<Vec<u8>>,
     rules: Rules,
     follower: JoinSet<()>,
-}
-
-impl RouteSource for LoadBalancer {
-    fn description(&self) -> Description<'_> {
-        Description {
-            service: Some(&self.service),
-            listener_names: vec![&self.service],
-            written_address: Some(&self.listen),
-            has_route_table: false,
-        }
-    }
-
-    fn prepare<'a>(
-        &'a self,
-        location: &'a Location,
-        api: &'a Arc<dyn AgentApi>,
-        _earlier: Option<&'a dyn Balancer>,
-    ) -> BoxFuture<'a, Result<Box<dyn PreparedSettings>, Failure>> {
-        Box::pin(async move {
-            let ready = Ready::new(self, location.instance.clone(), api.clone())?;
-            let prepared: Box<dyn PreparedSettings> = Box::new(ready);
-            Ok(prepared)
-        })
-    }
 }
 
 impl Ready {
@@ -92,23 +65,21 @@ impl Ready {
             follower,
         })
     }
-}
 
-impl PreparedSettings for Ready {
-    fn start(self: Box<Self>, sockets: &[TcpListener]) -> Result<Box<dyn Balancer>, Failure> {
+    pub fn start(self, sockets: &[TcpListener]) -> Result<Plain, Failure> {
         let socket = sockets.first().ok_or("a load balancer has no address")?;
-        Ok(Box::new(Plain {
+        Ok(Plain {
             tls_contents: self.tls_contents,
             proxy: start_proxy(self.rules, socket)?,
             follower: self.follower,
-        }))
+        })
     }
 }
 
-impl Balancer for Plain {
+impl Plain {
     /// True if a certificate has changed. A file that cannot be read counts as a change, so that
     /// the reload reports it.
-    fn needs_reload(&self, settings: &LoadBalancer) -> bool {
+    pub fn have_tls_files_changed(&self, settings: &LoadBalancer) -> bool {
         match read_tls_files(settings) {
             Ok(contents) => contents != self.tls_contents,
             Err(_) => true,
@@ -116,13 +87,7 @@ impl Balancer for Plain {
     }
 
     /// Changes the settings. All connections stay open.
-    fn change(
-        &mut self,
-        settings: Box<dyn PreparedSettings>,
-        _sockets: &[TcpListener],
-        _draining: &mut Draining,
-    ) -> Result<(), Failure> {
-        let ready = downcast::<Ready>(settings)?;
+    pub fn change(&mut self, ready: Ready) {
         self.tls_contents = ready.tls_contents;
         self.proxy.change(ready.rules);
         // `follower` holds the task that keeps the lists of service instances up to date. Detach
@@ -130,20 +95,10 @@ impl Balancer for Plain {
         // settings still use its lists. It ends with the last of those requests.
         let mut old_follower = std::mem::replace(&mut self.follower, ready.follower);
         old_follower.detach_all();
-        Ok(())
     }
 
-    fn observer(&self) -> Box<dyn Observer> {
-        Box::new(PlainObserver(self.proxy.observer()))
-    }
-
-    fn stop(self: Box<Self>) -> Stopping {
-        Stopping {
-            // A `Plain` balancer never acquires locks in the cluster, so there is nothing to
-            // release.
-            release_locks: boxed(std::future::ready(())),
-            listeners: self,
-        }
+    pub fn observer(&self) -> PlainObserver {
+        PlainObserver(self.proxy.observer())
     }
 }
 
