@@ -51,7 +51,6 @@ use self::http::Worker;
 #[cfg(feature = "fuzzing")]
 pub use self::http1::comparison;
 pub use self::http2::PacedFrames;
-use self::instance::routed::RulesAndPools;
 use self::limiter::{ConnectionLimiter, Permit};
 pub use self::refusal::{Failure, Refusal};
 pub use self::reply::Reply;
@@ -311,7 +310,12 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                     }
                 },
             };
-            (stream, addresses, handler_by_settings(current))
+            let rules = current.rules.clone();
+            drop(current);
+            match rules.settings.protocol {
+                Protocol::Tcp => return tcp::serve_by_settings(rules, stream, client.ip()).await,
+                Protocol::Http => (stream, addresses, None),
+            }
         };
         let http_handler = match handler {
             Some(ConnectionHandler::Tcp(handler)) => {
@@ -325,19 +329,6 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
         };
         connection::serve(worker, stream, addresses, permit, http_handler).await;
     });
-}
-
-/// Returns the routing handler for a new connection. This is used if the listener has no custom
-/// code that supplies handlers, so that the balancer's settings decide where traffic goes.
-///
-/// Only a TCP connection gets a handler. An HTTP connection gets `None`, so that each of its
-/// requests is routed by the latest settings, even after a reload.
-fn handler_by_settings(current: Rc<RulesAndPools>) -> Option<ConnectionHandler> {
-    match current.rules.settings.protocol {
-        Protocol::Http => None,
-        // `RulesAndPools` is itself a `TcpHandler`, which forwards to the configured service.
-        Protocol::Tcp => Some(ConnectionHandler::Tcp(current)),
-    }
 }
 
 /// A dual-stack listener reports IPv4 addresses as IPv4-mapped IPv6 addresses. This converts them

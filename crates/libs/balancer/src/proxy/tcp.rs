@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{HeaderMap, StatusCode};
@@ -30,8 +31,9 @@ use crate::target::{OpenRequest, RequestResult};
 /// that it be closed.
 pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, addresses: Addresses) {
     let client_ip = addresses.client.ip().to_canonical();
+    // `Forward::to` is a handler's only way to forward, so its destination is always a backend.
     let Some(Forward {
-        destination,
+        destination: Destination::Backend(backend),
         exchange,
         ..
     }) = handler.clone().decide(client_ip)
@@ -40,48 +42,71 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
     };
     let exchange = exchange.as_deref();
     let forwarding = async {
-        let (rules, service, dialer) = match &destination {
-            // Custom routing code has chosen a backend. Its dialer gets the client's addresses,
-            // because it may have to send them to the instance in a PROXY protocol header.
-            Destination::Backend(backend) => {
-                (&backend.rules, &backend.service, backend.dialer(addresses))
-            }
-            // No custom routing code has chosen a backend, so the connection goes to the service
-            // that the balancer's configuration names.
-            Destination::Service { rules, service } => (rules, service, rules.dialer()),
-        };
+        // The dialer gets the client's addresses, because it may have to send them to the instance
+        // in a PROXY protocol header.
+        let dialer = backend.dialer(addresses);
+        let connecting = connect(
+            &backend.rules,
+            &backend.service,
+            &dialer,
+            client_ip,
+            exchange,
+        );
         // The instance counts as busy with this connection until `_open` is dropped.
-        let (instance, _open) = match connect(rules, service, &dialer, client_ip, exchange).await {
+        let (instance, _open) = match connecting.await {
             Ok(connected) => connected,
             Err(refusal) => return report_refusal(exchange, &refusal),
         };
-        // `destination` keeps the catalog watch for its service alive. Drop it, so that a long
+        // `backend` keeps the catalog watch for its service alive. Drop it, so that a long
         // connection does not keep the watch running after a reload has removed the service.
-        drop(destination);
+        drop(backend);
         drop(dialer);
-        if let Some(exchange) = exchange {
-            exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
-        }
-        // A `Probe` checks whether a socket is still connected, without reading from it. The tunnel
-        // needs one for the client and one for the instance, because it stops reading from a peer
-        // that has half-closed, and would otherwise not notice if that peer died.
-        let client_probe = socket_of(&client).probe();
-        let instance_probe = instance_probe(&instance);
-        let instance = WatchedInstance {
-            stream: instance,
-            exchange,
-        };
-        let client = MeteredClient {
-            stream: client,
-            exchange,
-        };
-        tunnel::carry((client, client_probe), (instance, instance_probe)).await;
+        carry(client, instance, exchange).await;
     };
     tokio::select! {
         biased;
         () = handler.revoked() => {}
         () = forwarding => {}
     }
+}
+
+/// Forwards a connection that has no handler to the service that the balancer's settings name.
+pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, client_ip: IpAddr) {
+    let Some(service) = rules.services.get(&rules.settings.service) else {
+        return deny(client).await;
+    };
+    let dialer = rules.dialer();
+    // The instance counts as busy with this connection until `_open` is dropped.
+    let Ok((instance, _open)) = connect(&rules, &service, &dialer, client_ip, None).await else {
+        return;
+    };
+    // `rules` and `service` keep the catalog watch alive. Drop them, so that a long connection does
+    // not keep the watch running after a reload has removed the service.
+    drop(rules);
+    drop(service);
+    drop(dialer);
+    carry(client, instance, None).await;
+}
+
+/// Copies bytes between a client and its instance, until the connection ends.
+async fn carry(client: ClientStream, instance: InstanceStream, exchange: Option<&dyn Exchange>) {
+    if let Some(exchange) = exchange {
+        exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
+    }
+    // A `Probe` checks whether a socket is still connected, without reading from it. The tunnel
+    // needs one for the client and one for the instance, because it stops reading from a peer that
+    // has half-closed, and would otherwise not notice if that peer died.
+    let client_probe = socket_of(&client).probe();
+    let instance_probe = instance_probe(&instance);
+    let instance = WatchedInstance {
+        stream: instance,
+        exchange,
+    };
+    let client = MeteredClient {
+        stream: client,
+        exchange,
+    };
+    tunnel::carry((client, client_probe), (instance, instance_probe)).await;
 }
 
 /// Closes a connection that the handler has rejected. The close is orderly and not a reset, so that

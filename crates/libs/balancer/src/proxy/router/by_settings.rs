@@ -1,16 +1,15 @@
 //! The default routing of a load balancer, which uses only its own settings to choose the service
-//! for an HTTP request or a TCP connection. It applies unless the program that embeds the balancer
-//! supplies its own routing, as an `Admission`.
+//! for an HTTP request. It applies unless the program that embeds the balancer supplies its own
+//! routing, as an `Admission`.
 //!
 //! `RulesAndPools` holds those settings, and this thread's connections to the instances.
 
-use std::net::IpAddr;
 use std::rc::Rc;
 
 use hyper::http::request::Parts;
 
 use super::handler::Destination;
-use super::{ClientAddress, Decision, Dispatch, Forward, Handler, MaybePending, TcpHandler};
+use super::{ClientAddress, Decision, Dispatch, Forward, Handler, MaybePending};
 use crate::proxy::instance::routed::RulesAndPools;
 use crate::proxy::refusal::Refusal;
 use crate::selection::Policy;
@@ -26,16 +25,6 @@ impl Handler for RulesAndPools {
         _: Dispatch<'a>,
     ) -> MaybePending<'a> {
         MaybePending::Ready(route_request(&self, head, client))
-    }
-}
-
-impl TcpHandler for RulesAndPools {
-    fn decide(self: Rc<Self>, _: IpAddr) -> Option<Forward> {
-        let service = self.rules.services.get(&self.rules.settings.service)?;
-        Some(Forward::new(Destination::Service {
-            rules: self.rules.clone(),
-            service,
-        }))
     }
 }
 
@@ -56,8 +45,7 @@ fn route_request(
         NO_HASH_KEY
     };
     let service = pools.rules.service_of(head)?;
-    let rules = pools.rules.clone();
-    let mut forward = Forward::new(Destination::Service { rules, service });
+    let mut forward = Forward::new(Destination::Service(service));
     forward.key = hash_key;
     Ok(Decision::Forward(forward))
 }

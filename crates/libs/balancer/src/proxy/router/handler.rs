@@ -20,7 +20,6 @@ use crate::LoadBalancer;
 use crate::proxy::head::forwarded::origin;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::reply::Reply;
-use crate::proxy::rules::Rules;
 use crate::proxy::services::Service;
 use crate::proxy::upload::RequestBody;
 
@@ -129,10 +128,7 @@ pub struct Forward {
 pub(in crate::proxy) enum Destination {
     Backend(Arc<Backend>),
     /// A service that the balancer's own settings have selected, rather than a custom handler.
-    Service {
-        rules: Arc<Rules>,
-        service: Arc<Service>,
-    },
+    Service(Arc<Service>),
 }
 
 /// Finds the address of a request's client. A handler resolves it only if it needs the address,

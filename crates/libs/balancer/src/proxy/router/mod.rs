@@ -5,7 +5,7 @@
 //!
 //! The owner of a balancer supplies the handler of each connection through an [`Admission`] or an
 //! [`Acceptor`], as the edge proxy and the sidecar do. Without one, the balancer's own
-//! [`Rules`](super::Rules) are the handler.
+//! [`Rules`](super::Rules) decide.
 
 pub(super) mod acceptance;
 pub(super) mod admission;

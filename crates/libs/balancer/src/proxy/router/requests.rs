@@ -95,7 +95,7 @@ pub(in crate::proxy) async fn prepare(
     }
     let next_hop = match forward.destination {
         Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, context)?,
-        Destination::Service { service, .. } => NextHop::of_service(listener, service),
+        Destination::Service(service) => NextHop::of_service(listener, service),
     };
     // In the mesh, a route that changes `Content-Type` does not change the protocol.
     let is_grpc = match mode {

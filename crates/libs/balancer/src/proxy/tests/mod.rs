@@ -387,10 +387,6 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
         .await
         .unwrap();
     let (stream, address) = clients.accept().await.unwrap();
-    let addresses = Addresses {
-        client: address,
-        local: clients.local_addr().unwrap(),
-    };
     let stream = Socket::new(stream, Limits::default().dead_peer_timeout, None);
     let uses = async {
         client.write_all(b"x").await.unwrap();
@@ -398,9 +394,9 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
         stream.read_exact(&mut [0]).await.unwrap();
         assert!(!web.set(Vec::new()), "the service is still in use");
     };
-    let handler = RulesAndPools::new(Arc::new(rules));
+    let serving = tcp::serve_by_settings(Arc::new(rules), Either::Left(stream), address.ip());
     tokio::select! {
-        () = tcp::serve(handler, Either::Left(stream), addresses) => panic!("it ended"),
+        () = serving => panic!("it ended"),
         () = uses => {}
     }
 }
