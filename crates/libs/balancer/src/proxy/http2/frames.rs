@@ -83,6 +83,17 @@ impl Peer {
         written
     }
 
+    /// Reads the id of the last accepted stream from a GOAWAY frame. A later frame cannot take a
+    /// refusal back, because h2 has already failed the streams.
+    ///
+    /// Source: RFC 9113, section 6.8.
+    fn take_go_away(&self, last_stream_id: [u8; 4]) {
+        let last_stream_id = u32::from_be_bytes(last_stream_id) & STREAM_ID_MASK;
+        if last_stream_id == 0 {
+            self.has_refused_all.store(true, Relaxed);
+        }
+    }
+
     /// Reads the limit on header sizes from the payload of a SETTINGS frame.
     fn take_settings(&self, payload: &[u8]) {
         // Each setting has an id of two bytes, and a value of four bytes.
@@ -157,10 +168,7 @@ impl<S> PacedFrames<S> {
                 },
                 // The payload of GOAWAY starts with the id of the last stream that was accepted.
                 [_, _, _, GOAWAY, ..] if length >= 4 => match after_header.first_chunk() {
-                    Some(last_stream_id) => {
-                        let has_refused_all = *last_stream_id == [0; 4];
-                        self.peer.has_refused_all.store(has_refused_all, Relaxed);
-                    }
+                    Some(last_stream_id) => self.peer.take_go_away(*last_stream_id),
                     None => return,
                 },
                 _ => {}
@@ -256,6 +264,9 @@ const IGNORED: u8 = 0xee;
 const FRAMES_PER_TURN: usize = 256;
 /// The size of a read, which matches one TLS record and the default maximum size of a frame.
 const READ_BYTES: usize = 16 << 10;
+
+/// A stream id has 31 bits. The bit before them is reserved, and a receiver must ignore it.
+const STREAM_ID_MASK: u32 = u32::MAX >> 1;
 
 #[cfg(test)]
 mod tests {

@@ -121,8 +121,9 @@ impl Attempt<'_> {
                 error if !body.can_restart() => return Err(error.into()),
                 // The backend sent GOAWAY without processing this request, so send the request
                 // again. `GoneAway` means that the backend did accept other requests on the
-                // connection, so it is working. These retries are therefore not counted against any
-                // limit, and only the request's deadline ends them.
+                // connection, so each such retry means that another request has made progress. The
+                // retries are not counted, because any limit would fail a burst of requests to a
+                // backend that takes only a few on each connection.
                 SendError::GoneAway(_) => take_idle(),
                 SendError::NotSent if is_reused => take_idle(),
                 // The other idle connections are probably closed too, so open a new one.

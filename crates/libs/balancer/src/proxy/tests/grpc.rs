@@ -458,3 +458,35 @@ async fn calls_use_up_their_retries_if_an_instance_takes_none() {
     );
     assert!(CALLS.load(Relaxed) <= 50, "{CALLS:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_goaway_that_accepts_no_stream_counts_as_a_refusal_in_any_form() {
+    use std::sync::atomic::AtomicU32;
+    use std::sync::atomic::Ordering::Relaxed;
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    fn go_away(last_stream_id: u32) -> Vec<u8> {
+        const NO_ERROR: [u8; 4] = [0; 4];
+        frame(7, 0, 0, &[last_stream_id.to_be_bytes(), NO_ERROR].concat())
+    }
+    /// Accepts the tenth call, so that a balancer that retries without end fails the test quickly.
+    fn refuse(stream: std::net::TcpStream, refusal: &[u8]) {
+        serve(stream, |id| match CALLS.fetch_add(1, Relaxed) {
+            0..9 => refusal.to_vec(),
+            _ => good(id),
+        });
+    }
+    let sets_reserved_bit: Behaviour = |_, stream| refuse(stream, &go_away(1 << 31));
+    let raises_id: Behaviour = |_, stream| refuse(stream, &[go_away(0), go_away(1)].concat());
+
+    let mut calls = Vec::new();
+    for behaviour in [sets_reserved_bit, raises_id] {
+        let settings = LoadBalancer {
+            retries: 0,
+            ..peers::quick()
+        };
+        let world = World::start(settings, &[behaviour]);
+        let status = peers::Channel::open(&world).await.call("/ok").await;
+        calls.push((status, CALLS.swap(0, Relaxed)));
+    }
+    assert_eq!(calls, [(503, 1); 2]);
+}
