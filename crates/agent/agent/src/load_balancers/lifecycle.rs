@@ -136,6 +136,11 @@ impl PreparedSettings {
     }
 }
 
+/// Whether a balancer that runs with one of these configurations can be changed to the other.
+pub(super) fn is_same_kind(one: &BalancerConfig, other: &BalancerConfig) -> bool {
+    std::mem::discriminant(one) == std::mem::discriminant(other)
+}
+
 /// How a balancer appears in logs, errors and the status.
 pub(super) struct Description<'a> {
     /// The value of the field `service` in log lines.

@@ -14,6 +14,7 @@ mod lifecycle;
 mod observers;
 pub(crate) mod plain;
 pub(crate) mod ports;
+mod socket_reuse;
 pub mod status;
 
 use std::net::{SocketAddr, TcpListener};
@@ -34,8 +35,9 @@ use tribune_ordering::Order as _;
 
 use self::draining::Draining;
 use self::in_process::InProcess;
-use self::lifecycle::{Balancer, Description, PreparedSettings};
+use self::lifecycle::{Balancer, Description, PreparedSettings, is_same_kind};
 pub use self::ports::listen;
+use self::socket_reuse::ListenerPosition;
 use crate::data_dir::persistent_path;
 
 /// The running load balancers.
@@ -110,15 +112,18 @@ impl LoadBalancers {
         // The optional balancer of `ports.load_balancer` comes last, so that it gets its port only
         // if no other balancer wants it.
         configs.order_by_key(|config| config.balancer().is_optional);
+        let running_configs = self.running.iter().map(|running| &running.setup.config);
+        let reused_sockets = socket_reuse::assign(running_configs, &configs);
         let mut prepared = Vec::new();
-        for config in configs {
+        for (config, old_listeners) in configs.into_iter().zip(reused_sockets) {
             let is_optional = config.balancer().is_optional;
             let time_max = if is_optional {
                 time_max.min(ENDING_TIME_OPTIONAL)
             } else {
                 time_max
             };
-            match self.prepare_one(config, owner, time_max, &prepared).await {
+            let preparing = self.prepare_one(config, &old_listeners, owner, time_max, &prepared);
+            match preparing.await {
                 Ok(next) => prepared.push(next),
                 Err(error) if is_optional => tracing::warn!(
                     %error,
@@ -131,16 +136,19 @@ impl LoadBalancers {
         Ok(Prepared(prepared))
     }
 
+    /// Prepares one balancer. For each of its addresses, `old_listeners` names the running listener
+    /// whose socket it reuses, if there is one.
     async fn prepare_one(
         &self,
         config: BalancerConfig,
+        old_listeners: &[Option<ListenerPosition>],
         owner: Owner<'_>,
         time_max: Duration,
         others: &[PreparedBalancer],
     ) -> Result<PreparedBalancer, Failure> {
         let location = owner.location();
         let addresses = config.addresses();
-        let reused_position = self.reusable_position(&config, others);
+        let reused_position = self.reusable_position(&config, old_listeners, others);
         let running = reused_position.and_then(|position| self.running.get(position));
         let settings = if running.is_some_and(|running| running.is_current(&config, &location)) {
             None
@@ -150,15 +158,8 @@ impl LoadBalancers {
         };
 
         let mut sockets = Vec::new();
-        for address in addresses {
-            let claimed_sockets = others
-                .iter()
-                .flat_map(|other| &other.setup.sockets)
-                .chain(&sockets);
-            let claimed: Vec<_> = claimed_sockets
-                .filter_map(|socket| socket.local_addr().ok())
-                .collect();
-            let socket = match self.reusable_socket(address, &claimed) {
+        for (address, old_listener) in addresses.into_iter().zip(old_listeners) {
+            let socket = match old_listener.and_then(|listener| self.socket_of(listener)) {
                 Some(socket) => socket.try_clone()?,
                 None => self.open(address, &config, owner, time_max).await?,
             };
@@ -176,41 +177,35 @@ impl LoadBalancers {
     }
 
     /// During a reload, finds a running balancer that can be updated to `config`, and returns its
-    /// position in `self.running`.
+    /// position in `self.running`. It must own one of `old_listeners`, because a balancer that is
+    /// updated may keep accepting connections on the socket that it has.
     ///
     /// `others` are the balancers of the new configuration that have been prepared so far. A
     /// running balancer is skipped if one of them already reuses it.
     fn reusable_position(
         &self,
         config: &BalancerConfig,
+        old_listeners: &[Option<ListenerPosition>],
         others: &[PreparedBalancer],
     ) -> Option<usize> {
         for (position, running) in self.running.iter().enumerate() {
             let is_taken = others
                 .iter()
                 .any(|other| other.reused_position == Some(position));
-            if !is_taken && running.is_continued_by(config) {
+            let shares_socket = old_listeners
+                .iter()
+                .flatten()
+                .any(|listener| listener.balancer == position);
+            if !is_taken && shares_socket && is_same_kind(&running.setup.config, config) {
                 return Some(position);
             }
         }
         None
     }
 
-    /// Finds the socket of a running balancer that was configured with `address`. Sockets whose
-    /// bound address is in `claimed` are skipped, because the new configuration already uses them.
-    fn reusable_socket(&self, address: SocketAddr, claimed: &[SocketAddr]) -> Option<&TcpListener> {
-        for running in &self.running {
-            for (configured, socket) in running.setup.ports() {
-                if configured == address
-                    && socket
-                        .local_addr()
-                        .is_ok_and(|bound| !claimed.contains(&bound))
-                {
-                    return Some(socket);
-                }
-            }
-        }
-        None
+    fn socket_of(&self, position: ListenerPosition) -> Option<&TcpListener> {
+        let running = self.running.get(position.balancer)?;
+        running.setup.sockets.get(position.listener)
     }
 
     /// Listens on `address`. If the port is in use, this waits up to `time_max` for it.
@@ -369,20 +364,6 @@ impl Owner<'_> {
 }
 
 impl Running {
-    /// Whether `config` describes this balancer after a reload: it is of the same kind, and shares
-    /// at least one address.
-    fn is_continued_by(&self, config: &BalancerConfig) -> bool {
-        let current = &self.setup.config;
-        if std::mem::discriminant(current) != std::mem::discriminant(config) {
-            return false;
-        }
-        let addresses = config.addresses();
-        current
-            .addresses()
-            .iter()
-            .any(|address| addresses.contains(address))
-    }
-
     /// Whether this balancer already runs with these settings, so that a reload can skip it.
     fn is_current(&self, config: &BalancerConfig, location: &Location) -> bool {
         self.setup.config == *config
@@ -421,6 +402,23 @@ mod tests {
 
     use super::*;
 
+    /// No balancers yet, and the socket of their agent, which never responds.
+    fn with_silent_agent() -> (LoadBalancers, TcpListener) {
+        let silent_agent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client_config = tribune_client::Config {
+            address: silent_agent.local_addr().unwrap().to_string(),
+            ..tribune_client::Config::default()
+        };
+        let client = tribune_client::Client::new(client_config).unwrap();
+        let api = Arc::new(RemoteAgent::new(client));
+        (LoadBalancers::new(api, Observers::default()), silent_agent)
+    }
+
+    fn plain_at(listen: &str, service: &str, retries: u32) -> BalancerConfig {
+        let block = json!({ "listen": listen, "service": service, "retries": retries });
+        BalancerConfig::parse(&block).unwrap()
+    }
+
     async fn reload(balancers: &mut LoadBalancers, configs: &[BalancerConfig]) {
         let owner = Owner::Command {
             balancers: configs,
@@ -446,14 +444,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_balancer_keeps_its_port_when_it_gains_or_loses_a_route_table() {
-        let silent_agent = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client_config = tribune_client::Config {
-            address: silent_agent.local_addr().unwrap().to_string(),
-            ..tribune_client::Config::default()
-        };
-        let client = tribune_client::Client::new(client_config).unwrap();
-        let api = Arc::new(RemoteAgent::new(client));
-        let mut balancers = LoadBalancers::new(api, Observers::default());
+        let (mut balancers, _agent) = with_silent_agent();
         let plain = json!({ "listen": "127.0.0.1:0", "service": "web" });
         let plain = BalancerConfig::parse(&plain).unwrap();
         let routed = json!({ "listen": "127.0.0.1:0", "routes_from_tags": true });
@@ -471,6 +462,68 @@ mod tests {
         // The status lists a front door last, even if it is configured first.
         reload(&mut balancers, &[routed, plain]).await;
         assert_eq!(listed_services(&balancers), ["web", ""]);
+        balancers.stop().await;
+    }
+
+    #[tokio::test]
+    async fn each_listener_keeps_the_port_that_the_system_chose_for_it() {
+        const ANY_PORT: &str = "127.0.0.1:0";
+        let plain = |service, retries| plain_at(ANY_PORT, service, retries);
+        let routed = |names: [&str; 2]| {
+            let listeners = names.map(|name| json!({ "name": name, "listen": ANY_PORT }));
+            let block = json!({ "listeners": listeners, "routes_from_tags": true });
+            BalancerConfig::parse(&block).unwrap()
+        };
+        let (mut balancers, _agent) = with_silent_agent();
+        let first = [plain("web", 1), plain("api", 1), routed(["a", "b"])];
+        reload(&mut balancers, &first).await;
+        let first_addresses = balancers.addresses();
+
+        for configs in [
+            vec![routed(["a", "b"]), plain("api", 1), plain("web", 1)],
+            vec![plain("web", 2), plain("api", 2), routed(["b", "a"])],
+            vec![
+                plain("new", 2),
+                plain("web", 2),
+                plain("api", 2),
+                routed(["b", "a"]),
+            ],
+            vec![plain("api", 2), routed(["b", "a"])],
+        ] {
+            reload(&mut balancers, &configs).await;
+            let addresses = balancers.addresses();
+            for listener in addresses.iter().filter(|(name, _)| name != "new") {
+                assert!(
+                    first_addresses.contains(listener),
+                    "{listener:?} is not in {first_addresses:?}"
+                );
+            }
+            // The status shows the sockets on which the balancers really accept connections.
+            let served = balancers.observers.listeners();
+            assert_eq!(served.len(), addresses.len());
+            for (_, address) in addresses {
+                assert!(served.iter().any(|row| row.listen == address.to_string()));
+            }
+        }
+        balancers.stop().await;
+    }
+
+    #[tokio::test]
+    async fn the_optional_balancer_gives_its_port_to_another_that_wants_it() {
+        let (mut balancers, _agent) = with_silent_agent();
+        reload(&mut balancers, &[plain_at("127.0.0.1:0", "web", 1)]).await;
+        let address = balancers.addresses()[0].1.to_string();
+        let optional = BalancerConfig::Plain(LoadBalancer {
+            listen: address.clone(),
+            service: "web".into(),
+            is_optional: true,
+            ..LoadBalancer::default()
+        });
+        // Configure the port that is already open, so that no other test can take it meanwhile.
+        balancers.running[0].setup.config = optional.clone();
+
+        reload(&mut balancers, &[optional, plain_at(&address, "api", 1)]).await;
+        assert_eq!(listed_services(&balancers), ["api"]);
         balancers.stop().await;
     }
 
