@@ -420,6 +420,13 @@ impl Consensus {
         let _ = self.node.step(message);
     }
 
+    /// True if this server can append entries now. A leader cannot while it hands over, and it
+    /// stays the leader if the transfer fails.
+    pub fn accepts_entries(&self) -> bool {
+        let is_member = self.node.raft.prs().get(self.node.raft.id).is_some();
+        self.is_elected() && is_member && !self.is_handing_over()
+    }
+
     /// Appends an entry to the log and returns its index and term, or `None` if this server cannot
     /// accept entries as the leader.
     ///
@@ -427,8 +434,7 @@ impl Consensus {
     /// because it sends each entry in its own message. Only [`MESSAGES_INFLIGHT_MAX`] messages to a
     /// follower may be unacknowledged, so all further entries would have to wait.
     pub fn propose(&mut self, data: Vec<u8>) -> Option<(u64, u64)> {
-        let is_member = self.node.raft.prs().get(self.node.raft.id).is_some();
-        if !self.is_elected() || !is_member || self.is_handing_over() {
+        if !self.accepts_entries() {
             return None;
         }
         let bytes = data.len();

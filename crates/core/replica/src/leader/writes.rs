@@ -222,8 +222,10 @@ impl Writes {
         if let AdmissionResult::Entry(stamp, command) = self.admit(context, write) {
             let entry = encode_entry(&stamp, &command);
             let (requester, origin) = (None, None);
-            let _ = self.append(context, entry, requester, origin, Caller::Server);
-            note_for_admission(context, &command);
+            let appended = self.append(context, entry, requester, origin, Caller::Server);
+            if appended.is_ok() {
+                note_for_admission(context, &command);
+            }
         }
     }
 

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use tribune_state::cluster_settings::{Mode, ServerRow};
+use tribune_state::acl::{AclSettings, Resolver};
 use tribune_state::kv::{KvCommand, KvSet};
-use tribune_state::level::LEVEL_MAX;
+use tribune_state::level::{LEVEL_MAX, LEVEL_STANDBY, Level};
+use tribune_state::system::{Mode, ServerRow, SystemCommand};
 use tribune_state::{Command, Key, NodeName, Restore, Source};
 use uuid::Uuid;
 
@@ -207,12 +208,16 @@ impl Network {
 
 impl Server {
     fn new(raft_id: u64, bootstrap_expect: u32) -> Server {
+        Server::at_level(raft_id, bootstrap_expect, LEVEL_MAX)
+    }
+
+    fn at_level(raft_id: u64, bootstrap_expect: u32, level: Level) -> Server {
         let server = ServerRow {
             raft_id,
             node_id: Uuid::from_u128(raft_id.into()),
             name: name(raft_id),
             address: format!("10.0.0.{raft_id}:8300"),
-            level: LEVEL_MAX,
+            level,
             ..ServerRow::default()
         };
         let config = ReplicaConfig {
@@ -470,4 +475,53 @@ fn a_leader_with_little_space_hands_over_although_its_last_write_was_slow() {
     }
     network.run(30);
     assert!(!network.server(leader).replica.state.role.is_leader);
+}
+
+/// Forms a cluster whose third server supports only `LEVEL_STANDBY`. Returns the state of its
+/// leader, which has begun to hand over and so cannot append entries.
+fn leader_that_hands_over(network: &mut Network) -> &mut ReplicaState {
+    let old_server = Server::at_level(3, 3, LEVEL_STANDBY);
+    network.servers.insert(3, old_server);
+    network.connect();
+    network.run(15);
+    let leader = (1..=3)
+        .find(|id| network.server(*id).replica.state.role.is_leader)
+        .expect("a leader");
+    let state = &mut network.server(leader).replica.state;
+    state.log.consensus.hand_over(1 + leader % 3);
+    assert!(state.log.consensus.is_handing_over());
+    state
+}
+
+#[test]
+fn a_leader_does_not_use_a_level_that_it_could_not_append() {
+    let mut network = Network::new(3);
+    let leader = leader_that_hands_over(&mut network);
+    let upgraded_servers = Members::of_voters(&[1, 2]);
+    autopilot::raise_level(leader, &upgraded_servers, &[]);
+    assert_eq!(autopilot::level(leader), LEVEL_STANDBY);
+}
+
+#[test]
+fn a_leader_does_not_use_a_mode_that_it_could_not_append() {
+    let mut network = Network::new(3);
+    let leader = leader_that_hands_over(&mut network);
+    let mode_before = leader.leadership.tasks.state.mode;
+    let withdraw = Command::System(SystemCommand::Mode(Mode::Withdrawn));
+    let (tasks, context) = leader.leader_context();
+    tasks.propose_own(context, vec![withdraw]);
+    assert_eq!(leader.leadership.tasks.state.mode, mode_before);
+}
+
+#[test]
+fn built_in_acl_rows_stay_due_while_the_leader_cannot_append_them() {
+    let mut network = Network::new(3);
+    let leader = leader_that_hands_over(&mut network);
+    let settings = AclSettings {
+        is_enabled: true,
+        ..AclSettings::default()
+    };
+    leader.config.acl = Resolver::new(settings).into();
+    assert!(autopilot::commands(leader).is_empty());
+    assert!(!leader.leadership.tasks.state.acl.has_built_ins);
 }

@@ -229,7 +229,7 @@ fn is_long_ago(contact_at: Option<Duration>, now: Duration) -> bool {
 /// servers. That way, a new cluster chooses its format before it gains a second member or accepts a
 /// write.
 pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
-    if level(replica) >= LEVEL_MAX {
+    if level(replica) >= LEVEL_MAX || !replica.log.consensus.accepts_entries() {
         return;
     }
     let expected = replica
@@ -298,9 +298,10 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
         }
     }
     let settings = &replica.config.acl.settings;
-    // Create any missing built-in ACL objects, and remove expired tokens. Skip that while a disk
-    // problem keeps the log from being written.
-    if settings.is_enabled && level(replica) >= LEVEL_ACL && !replica.disk_space().is_blocked() {
+    // Create any missing built-in ACL objects, and remove expired tokens. The built-in objects are
+    // proposed only once, so wait until the log can be written.
+    let can_write = replica.log.consensus.accepts_entries() && !replica.disk_space().is_blocked();
+    if settings.is_enabled && level(replica) >= LEVEL_ACL && can_write {
         let Leader { state, writes, .. } = &mut replica.leadership.tasks;
         commands.extend(
             state
