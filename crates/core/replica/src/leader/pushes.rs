@@ -35,7 +35,7 @@ const REPORT_BYTES_MAX: usize = 512 << 10;
 /// keys.
 ///
 /// Above half of this limit, the leader stores new reports without the list of clients. Above three
-/// quarters, it stores only the key prefixes.
+/// quarters, it also leaves out the name, the hash and the error message of each sync.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
 /// The size at which a list with data of many nodes is cut off. It applies to a page of the nodes'
 /// sync statuses, and to a log entry that records which key prefixes each node syncs.
@@ -123,7 +123,7 @@ impl Pushes {
         }
 
         let changed_at = match earlier {
-            Some(earlier) if earlier.report.syncs == report.syncs => earlier.changed_at,
+            Some(earlier) if earlier.report.syncs == kept.syncs => earlier.changed_at,
             _ => now,
         };
         let stored = StoredReport {
@@ -151,24 +151,21 @@ impl Pushes {
     /// watch keys through the node (`listeners`).
     ///
     /// If the stored reports use more than half of their memory limit, `listeners` is left out.
-    /// Above three quarters, `syncs` is also reduced to the bare key prefixes.
-    ///
-    /// Keeping only the prefixes has two drawbacks. The leader cannot see whether the node has
-    /// applied new key values. And each full report that arrives differs from the stored one, so
-    /// the node's status always looks as if it had just changed (`changed_at`).
+    /// Above three quarters, each sync also loses its name, hash and error message. Its prefix and
+    /// its versions always stay, because a rollout needs them to advance or to stop.
     fn shortened(&self, report: &NodeReport) -> NodeReport {
         let mut kept = report.clone();
         if self.bytes > REPORTS_BYTES_MAX / 2 {
             kept.listeners.clear();
         }
         if self.bytes > REPORTS_BYTES_MAX / 4 * 3 {
-            // Memory is nearly used up. Drop the details of each sync and keep only its key prefix,
-            // so that the leader still knows which keys the node syncs.
-            let prefix_only = |sync: &SyncStatus| SyncStatus {
+            let progress_only = |sync: &SyncStatus| SyncStatus {
                 prefix: sync.prefix.clone(),
+                applied: sync.applied.clone(),
+                failed: sync.failed.clone(),
                 ..SyncStatus::default()
             };
-            kept.syncs = kept.syncs.iter().map(prefix_only).collect();
+            kept.syncs = kept.syncs.iter().map(progress_only).collect();
         }
         kept
     }
@@ -437,6 +434,10 @@ impl StoredReport {
 fn stop_reason(lagging: &NodeProgress, is_late: bool, timeout: Duration) -> Option<String> {
     let NodeProgress { node, error, .. } = lagging;
     if matches!(lagging.state, NodeState::Failed | NodeState::Down) {
+        // A report that the leader has shortened has no error message.
+        if error.is_empty() {
+            return Some(format!("{node} has failed to apply it"));
+        }
         return Some(format!("{node}: {error}"));
     }
     if !is_late {
@@ -466,6 +467,7 @@ fn has_quick_reports(rollout: &Rollout) -> bool {
 #[cfg(test)]
 mod tests {
     use tribune_state::Store;
+    use tribune_state::push::KeysVersion;
 
     use super::*;
 
@@ -483,5 +485,54 @@ mod tests {
         pushes.tick(3 * REPORT_INTERVAL + Duration::from_secs(1), &view);
         assert_eq!(pushes.reports.len(), 0);
         assert_eq!(pushes.bytes, 0);
+    }
+
+    #[test]
+    fn a_shortened_report_still_shows_the_progress_of_its_node() {
+        let view = Store::default().view();
+        let mut pushes = Pushes {
+            bytes: REPORTS_BYTES_MAX / 8 * 7,
+            ..Pushes::default()
+        };
+        let version = |index| KeysVersion {
+            index,
+            pushes: vec![index + 1],
+        };
+        let progress = SyncStatus {
+            prefix: "app/".to_owned(),
+            applied: Some(version(5)),
+            failed: Some(version(8)),
+            ..SyncStatus::default()
+        };
+        let report = NodeReport {
+            node: "web-1".into(),
+            syncs: vec![SyncStatus {
+                name: "/etc/app".to_owned(),
+                hash: "0123abcd".to_owned(),
+                error: "the command failed".to_owned(),
+                ..progress.clone()
+            }],
+            listeners: Vec::new(),
+        };
+        pushes.keep(Duration::ZERO, &view, &report);
+        pushes.keep(REPORT_INTERVAL, &view, &report);
+
+        let stored = pushes.reports.get(&report.node).expect("stored");
+        assert_eq!(stored.report.syncs, [progress]);
+        assert_eq!(stored.changed_at, Duration::ZERO);
+    }
+
+    #[test]
+    fn a_failure_without_a_message_stops_a_rollout_with_a_reason() {
+        let failed = NodeProgress {
+            node: "web-1".to_owned(),
+            state: NodeState::Failed,
+            ..NodeProgress::default()
+        };
+        let is_late = false;
+        assert_eq!(
+            stop_reason(&failed, is_late, Duration::ZERO).as_deref(),
+            Some("web-1 has failed to apply it")
+        );
     }
 }
