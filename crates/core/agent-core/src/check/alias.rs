@@ -12,14 +12,9 @@ use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::anti_entropy::Item;
 use crate::check::plan::Run;
-use crate::check::table::checks_of;
+use crate::check::table::{CheckTable, checks_of};
 use crate::check::{Check, run};
 use crate::state::State;
-
-/// How many times alias checks are recomputed for one input to the agent. An alias of another alias
-/// check gets its status in the second round. The limit stops a cycle of aliases from looping
-/// forever.
-const ROUNDS: usize = 2;
 
 /// Recomputes the status of alias checks. An alias check copies the health of a service, its
 /// target, so it has to be recomputed whenever that service changes.
@@ -31,55 +26,84 @@ const ROUNDS: usize = 2;
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {
+    let aliases = &mut state.checks.aliases;
+    if aliases.of.is_empty() || aliases.due.is_empty() {
+        aliases.due.clear();
+        return;
+    }
+    // The empty id stands for the node, whose checks affect every alias.
+    let has_node_changed = aliases.due.iter().any(ServiceId::is_empty);
+    if has_node_changed {
+        let all_targets = aliases.of.iter().map(|(target, _)| target.clone());
+        aliases.due.extend(all_targets);
+    }
+
     let mut postponed = SortedSet::new();
-    for _ in 0..ROUNDS {
-        // An alias check copies the health of a service, which is called its target. `aliases.due`
-        // holds the ids of the services that have changed. `aliases.of` holds a pair of target and
-        // check id for every alias check.
-        let changed_targets = std::mem::take(&mut state.checks.aliases.due);
-        if state.checks.aliases.of.is_empty() || changed_targets.is_empty() {
-            break;
+    for target in in_dependency_order(&state.checks) {
+        if !state.checks.aliases.due.contains(&target) {
+            continue;
         }
-        for (target, id) in aliases_of(state, &changed_targets) {
-            let is_critical = state
-                .checks
-                .get(&id)
-                .is_some_and(|check| check.row.status == CheckStatus::Critical);
-            let lacks_target = !state.services.contains_key(&target);
-            if is_critical && lacks_target && state.sync.is_unsynced(&Item::Check(id.clone())) {
-                postponed.insert(target);
+        for id in checks_of(&state.checks.aliases.of, &target) {
+            if must_postpone(state, &target, &id) {
+                postponed.insert(target.clone());
                 continue;
             }
             let (status, output) = alias_result(state, &target);
-            // Store the alias check's new status and output. This check may itself belong to a
-            // service whose health another alias check copies. So if the status changes, that
-            // service is added to `aliases.due`, and the next iteration of the outer loop updates
-            // the other check.
+            // If this changes the check, the service that owns the check is added to `aliases.due`.
+            // That service comes later in the order, so its own alias checks are updated too.
             run::follow(state, &id, status, output);
         }
     }
-    // `aliases.due` lists the services whose alias checks the next call must recompute. Set it to
-    // `postponed`, the services whose alias checks the loop above has skipped. This deliberately
-    // discards any services that the loop's final round added to `aliases.due`. Otherwise, alias
-    // checks that depend on each other in a cycle could trigger each other forever.
+    // Discard the services that have become due again after their turn. Otherwise, alias checks
+    // that depend on each other in a cycle could trigger each other forever.
     state.checks.aliases.due = postponed;
 }
 
-/// Lists the alias checks that follow the changed services, each with the service that it follows.
-/// The empty id stands for the node, whose checks affect every alias.
-fn aliases_of(state: &State, changed: &SortedSet<ServiceId>) -> Vec<(ServiceId, CheckId)> {
-    let aliases_by_target = &state.checks.aliases.of;
-    let has_node_changed = changed.iter().any(ServiceId::is_empty);
-    if has_node_changed {
-        return aliases_by_target.iter().cloned().collect();
-    }
-    let mut aliases = Vec::new();
-    for target in changed {
-        for id in checks_of(aliases_by_target, target) {
-            aliases.push((target.clone(), id));
+/// True if the alias check `id` is critical, has no target, and is not in the catalog yet.
+fn must_postpone(state: &State, target: &ServiceId, id: &CheckId) -> bool {
+    let is_critical = state
+        .checks
+        .get(id)
+        .is_some_and(|check| check.row.status == CheckStatus::Critical);
+    let lacks_target = !state.services.contains_key(target);
+    is_critical && lacks_target && state.sync.is_unsynced(&Item::Check(id.clone()))
+}
+
+/// Lists the services that have changed, and all services whose health depends on them through
+/// alias checks. Each is listed once. Unless it is part of a cycle, it comes after its targets.
+///
+/// This is a topological sort by depth-first search. It has its own stack, because a chain of alias
+/// checks can be arbitrarily long.
+fn in_dependency_order(checks: &CheckTable) -> Vec<ServiceId> {
+    let changed = checks.aliases.due.iter().cloned();
+    let mut stack: Vec<Visit> = changed.map(Visit::Enter).collect();
+    let mut entered = SortedSet::new();
+    let mut finished = Vec::new();
+    while let Some(visit) = stack.pop() {
+        match visit {
+            Visit::Enter(service) => {
+                let is_new = entered.insert(service.clone());
+                if !is_new {
+                    continue;
+                }
+                let alias_ids = checks_of(&checks.aliases.of, &service);
+                stack.push(Visit::Finish(service));
+                for alias in alias_ids.iter().filter_map(|id| checks.get(id)) {
+                    stack.push(Visit::Enter(alias.persisted.service.clone()));
+                }
+            }
+            Visit::Finish(service) => finished.push(service),
         }
     }
-    aliases
+    finished.reverse();
+    finished
+}
+
+/// A step of the depth-first search in `in_dependency_order`.
+enum Visit {
+    Enter(ServiceId),
+    /// All services that depend on this one have been visited.
+    Finish(ServiceId),
 }
 
 /// Computes the status and output of an alias check of the service `target`.

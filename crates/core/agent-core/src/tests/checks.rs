@@ -387,6 +387,47 @@ fn an_alias_check_has_the_worst_status_of_its_service() {
     assert!(world.status("me").1.len() < 200);
 }
 
+/// Gives `service` an alias check of `target`. The check has the same id as its service.
+fn register_alias(world: &mut World, service: &str, target: &str) {
+    let check = format!(r#"{{"CheckID":"{service}","AliasService":"{target}"}}"#);
+    let definition = format!(r#"{{"Name":"{service}","Check":{check}}}"#);
+    world.register(&definition).unwrap();
+}
+
+#[test]
+fn a_change_reaches_the_end_of_a_chain_of_alias_checks() {
+    let mut world = World::new();
+    world
+        .register(r#"{"Name":"db","Check":{"CheckID":"ttl","TTL":"600s"}}"#)
+        .unwrap();
+    // The order of the chain differs from the order of the ids.
+    let chain = [("c", "db"), ("a", "c"), ("d", "a"), ("b", "d")];
+    for (service, target) in chain {
+        register_alias(&mut world, service, target);
+    }
+    for status in ["passing", "critical", "warning", "passing"] {
+        world.ttl("ttl", status, "").unwrap();
+        for (id, _) in chain {
+            assert_eq!(world.status(id).0, status, "check {id}");
+            assert_eq!(world.catalog_status(id), status, "check {id}");
+        }
+    }
+}
+
+#[test]
+fn a_cycle_of_alias_checks_comes_to_rest() {
+    let mut world = World::new();
+    let cycle = [("a", "b"), ("b", "c"), ("c", "a")];
+    for (service, target) in cycle {
+        register_alias(&mut world, service, target);
+    }
+    world.run_for(5.0);
+    let settled = cycle.map(|(id, _)| world.status(id));
+    world.register(r#"{"Name":"unrelated"}"#).unwrap();
+    world.run_for(60.0);
+    assert_eq!(cycle.map(|(id, _)| world.status(id)), settled);
+}
+
 #[test]
 fn alias_checks_of_the_node_ignore_each_other() {
     let mut world = World::new();
