@@ -55,7 +55,8 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     // `query.after` and send all rows.
     let after = query.after.filter(|after| epochs.continues_from(*after));
     // Another server may have given the asking datacenter newer data than this server has applied
-    // yet. In that case, the blocking query must keep waiting.
+    // yet. In that case, the blocking query must keep waiting. A reply with older rows does no
+    // harm, because the asking datacenter ignores the writes that its lineage already has.
     let is_behind = after.is_some_and(|after| after.index > head.position.index);
     // `None` means that the changes cannot be listed: the position is unusable, lies ahead of this
     // server, or is older than the remembered changes. The reply then falls back to all rows.
