@@ -113,8 +113,13 @@ pub const LEVEL_EXPIRY: Level = Level(18);
 /// Servers compare a hash of those events, and would otherwise conclude that their states differ.
 pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 
+/// An operator can settle a conflict by making the primary datacenter adopt a secondary's entry.
+/// From this version of the log format on, the primary records the intentions that this removes as
+/// its own deletions, and so reports them to the other secondaries.
+pub const LEVEL_ADOPTED_DELETIONS: Level = Level(20);
+
 /// The newest version of the log format that this build of Tribune supports.
-pub const LEVEL_MAX: Level = LEVEL_TOUCH_ONCE_PER_ENTRY;
+pub const LEVEL_MAX: Level = LEVEL_ADOPTED_DELETIONS;
 
 /// The error for data that a newer Tribune has written in a format version that this build does not
 /// support.

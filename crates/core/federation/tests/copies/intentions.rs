@@ -2,10 +2,12 @@
 
 use serde_json::json;
 use tribune_federation::route::{EntryRoute, entry_route};
+use tribune_federation::settle;
 use tribune_mesh_model::entry::{ServiceIntentions, read_row};
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::write::{EntryWrite, IntentionWrite, plan};
 use tribune_state::replication::ConflictKind::Differs;
+use tribune_state::level::LEVEL_TOUCH_ONCE_PER_ENTRY;
 
 use super::*;
 
@@ -212,5 +214,43 @@ fn an_old_deletion_does_not_take_an_allow_that_was_written_again_and_kept() {
     assert_eq!(
         (intentions(&west).as_str(), west.conflicts()),
         ("+a", vec![ConflictKind::OnlyHere])
+    );
+}
+
+/// West deletes the intention of caller a, and east, the primary, adopts that in a settlement.
+/// South has changed the same entry meanwhile. Returns south's intentions after it has copied.
+fn third_copy_after_an_adopted_deletion(level: Level) -> String {
+    let mut east = Datacenter::at_level("east", 1, level);
+    let mut west = Datacenter::at_level("west", 2, level);
+    let mut south = Datacenter::at_level("south", 3, level);
+    change(&mut east, "+a +b");
+    west.copy(&east);
+    south.copy(&east);
+    west.obey("west");
+    change(&mut west, "a");
+    west.copy(&east);
+    south.obey("south");
+    change(&mut south, "+c");
+
+    let scope = CopyScope::Entries;
+    let conflicts = west.view.copies().conflicts(&scope);
+    let chosen = conflicts.map(|(id, _)| id.clone()).collect();
+    east.write_all(settle::for_source(west.context(), &scope, &chosen));
+    assert_eq!(intentions(&east), "+b");
+
+    south.copy(&east);
+    intentions(&south)
+}
+
+#[test]
+fn a_deletion_that_the_primary_has_adopted_reaches_a_copy_that_keeps_its_entry() {
+    assert_eq!(third_copy_after_an_adopted_deletion(LEVEL_MAX), "+b +c");
+}
+
+#[test]
+fn earlier_levels_record_an_adopted_deletion_as_earlier_versions_do() {
+    assert_eq!(
+        third_copy_after_an_adopted_deletion(LEVEL_TOUCH_ONCE_PER_ENTRY),
+        "+a +b +c"
     );
 }

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::acl::{self, Access, AclKind, CopyChange, Denial, Resource};
 use crate::config_entry::{EntryCommand, kind};
-use crate::level::{LEVEL_DELETIONS, LEVEL_EXPIRY};
+use crate::level::{LEVEL_ADOPTED_DELETIONS, LEVEL_DELETIONS, LEVEL_EXPIRY};
 use crate::push::rules::require_no_rollout;
 use crate::store::Writer;
 use crate::table::Queue;
@@ -566,11 +566,11 @@ fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     // shares no history with ours (`is_foreign`). Its deletions are therefore recorded as if they
     // had been made here, and are identified by our own log index.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
-    // Decide whether any intentions that `command` deletes are recorded as deleted here, or as
-    // deleted in another datacenter. `stream` is `None` if this datacenter does not replicate
-    // configuration entries, as when the primary accepts changes from a secondary (see `adopt`).
-    // Those deletions were made in the secondary, so they do not count as our own.
-    let counts_as_own = stream.is_some_and(|stream| stream.is_foreign);
+    let counts_as_own = match stream {
+        Some(stream) => stream.is_foreign,
+        // This datacenter owns its entries, so the write comes from `adopt` and is a local one.
+        None => writer.tables.system.level >= LEVEL_ADOPTED_DELETIONS,
+    };
     super::write_entries(
         writer,
         &EntryCommand {
