@@ -5,16 +5,13 @@ use std::sync::Arc;
 
 use crate::acl::Acl;
 use crate::balanced::BalancedService;
-use crate::call::{Call, Read, Transport, Write, bytes};
+use crate::call::{Call, NO_NAME, Read, Transport, Write, bytes};
 use crate::config::{Config, Timeouts, TokenFile};
 use crate::connection::proxy::Proxies;
 use crate::download::Download;
 use crate::error::Error;
 use crate::lock::Lock;
 use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, status, txn};
-
-/// The last argument of `Call::new` for a path to which no key, service name or id is appended.
-const NO_NAME: &str = "";
 
 /// A client for one agent, which it reaches over HTTP, HTTPS or a Unix socket. Clones are cheap.
 ///

@@ -8,14 +8,11 @@ use tribune_api::operator::{
     AutopilotConfiguration, AutopilotState, RaftConfiguration, TransferLeader, Usage,
 };
 
-use crate::call::{Call, Read, Transport, Write, json, list, nothing};
+use crate::call::{Call, NO_NAME, Read, Transport, Write, json, list, nothing};
 
 const PEER: &str = "/v1/operator/raft/peer";
 const FEATURE: &str = "/v1/operator/feature/";
 const AUTOPILOT: &str = "/v1/operator/autopilot/configuration";
-/// The `name` argument of `Call::new` for a fixed path such as `/v1/status/leader`, to which
-/// nothing is appended.
-const NO_NAME: &str = "";
 
 /// The status API, which [`crate::Client::status`] returns.
 #[derive(Debug)]

@@ -18,6 +18,9 @@ use crate::config::Token;
 use crate::error::Error;
 use crate::watch::Watch;
 
+/// The last argument of `Call::new` for a path to which no key, service name or id is appended.
+pub(crate) const NO_NAME: &str = "";
+
 /// The result of a read, together with the metadata from its response headers.
 ///
 /// ```no_run

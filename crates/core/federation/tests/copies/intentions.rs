@@ -6,8 +6,8 @@ use tribune_federation::settle;
 use tribune_mesh_model::entry::{ServiceIntentions, read_row};
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::write::{EntryWrite, IntentionWrite, plan};
-use tribune_state::replication::ConflictKind::Differs;
 use tribune_state::level::LEVEL_TOUCH_ONCE_PER_ENTRY;
+use tribune_state::replication::ConflictKind::Differs;
 
 use super::*;
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use tribune_state::acl::{AclSettings, Resolver};
+use tribune_state::cluster_settings::{Mode, ServerRow, SystemCommand};
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::{LEVEL_MAX, LEVEL_STANDBY, Level};
-use tribune_state::cluster_settings::{Mode, ServerRow, SystemCommand};
 use tribune_state::{Command, Key, NodeName, Restore, Source};
 use uuid::Uuid;
 

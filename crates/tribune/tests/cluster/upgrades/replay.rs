@@ -21,7 +21,12 @@ use crate::{server, start, stop, temp_dir};
 
 /// A program of each level wrote one of these; the first two are the commits 6c502830 and d8d0cdfd.
 /// Each has a whole log, and a snapshot of its end.
-const SAMPLES: [&str; 3] = ["replay-level-17", "replay-level-18", "replay-level-19"];
+const SAMPLES: [&str; 4] = [
+    "replay-level-17",
+    "replay-level-18",
+    "replay-level-19",
+    "replay-level-20",
+];
 
 #[test]
 fn the_log_of_an_earlier_version_gives_the_chain_hash_of_its_snapshot() {
