@@ -27,7 +27,8 @@ use tribune_state::{Index, query};
 /// How long requests with `?cached` may still get a previously computed list, even if the
 /// underlying data has changed.
 const SHARED_TIME: Duration = Duration::from_secs(1);
-/// The size limit of a response that is kept for other readers to share.
+/// The agent caches a computed page of a list, to answer identical `?cached` requests with it. A
+/// page whose JSON is larger than this is not cached.
 const SHARED_BYTES_MAX: usize = 64 << 10;
 /// The size limit of the `search` parameter, chosen to exceed any name that a user might paste.
 const SEARCH_BYTES_MAX: usize = 1024;
@@ -43,8 +44,9 @@ const ONLY_VIEW: usize = 0;
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.params.has("fold") {
         match page(&api, &call, List::FoldedServices).await {
-            // An older server cannot fold sidecars into their services. Fall back to the
-            // plain list, which shows sidecars as separate services.
+            // `FoldedServices` lists each sidecar as part of the service that it belongs to. A
+            // server that runs an older version of Tribune does not know that query. Fall back to
+            // the plain list, which shows sidecars as separate services.
             Err(error) if error.is_unknown_request() => {}
             reply => return reply,
         }
@@ -77,9 +79,9 @@ pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/health/service/")?;
     options::own_datacenter(&call.params, &api.config)?;
-    // Validate the caller's token, which also refreshes its cached permissions. If validation fails
-    // only because no server is reachable, still return any services that were cached with the same
-    // token. This can happen after the agent restarts during an outage.
+    // Validate the caller's token, which also refreshes its cached permissions. This endpoint is
+    // meant to work during an outage. So if validation fails only because no server is reachable,
+    // still return any services that were cached with the same token.
     let has_leader = api.cluster.contact().known_leader;
     let consistency = if has_leader {
         Consistency::Default

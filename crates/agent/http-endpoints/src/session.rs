@@ -90,8 +90,11 @@ fn decode_request(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeE
     from_value(value, Unknown::Ignore)
 }
 
-/// Reconciles the two check lists of a session request. An empty `Checks` clears `NodeChecks`, and
-/// an empty `NodeChecks` clears `Checks`. A `Checks` that holds only the default check is dropped.
+/// Reconciles `Checks` and `NodeChecks`, the two lists of health checks in a request to create a
+/// session. Each list defaults to `serfHealth` if the client omits it.
+///
+/// A client that sends either list empty wants neither, so the other list is cleared too. If
+/// `Checks` holds only `serfHealth`, it is dropped, so that `NodeChecks` alone decides.
 fn with_default_checks(request: SessionRequest) -> SessionRequest {
     let is_checks_empty = request.checks.as_ref().is_none_or(Vec::is_empty);
     let is_node_checks_empty = request.node_checks.as_ref().is_none_or(Vec::is_empty);

@@ -42,7 +42,8 @@ pub const UNWANTED_BYTES_MAX: u64 = 64 << 10;
 /// bytes resets it, and the client would not see the response.
 pub const LINGER_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A body up to this size needs no reservation. Larger bodies share [`BODIES_BYTES_MAX`].
+/// A request body up to this size is read without any accounting of its memory. Larger bodies must
+/// first reserve memory from a shared budget of [`BODIES_BYTES_MAX`].
 pub const BODY_BYTES_FREE: usize = 16 << 10;
 
 /// The total memory that all large request bodies together may use. It is enough for 64 bodies of
@@ -251,13 +252,15 @@ impl IncomingBody {
                 && total_bytes <= BODY_BYTES_FREE
                 && self.lock().body.is_end_stream()
             {
-                // The chunk is copied so that hyper can reuse its buffer, which a queued write
-                // would otherwise keep alive.
+                // `chunk` points into hyper's read buffer, so return a copy. A handler may keep the
+                // body for a while, for example until a KV write is committed. Without the copy,
+                // that would keep hyper from reusing the buffer.
                 return Ok(Bytes::copy_from_slice(&chunk));
             }
             if total_bytes > BODY_BYTES_FREE && reservation.is_none() {
-                // Reserve memory for the whole body at once, so that a client never waits for more
-                // while it holds a part.
+                // Reserve memory for the whole body at once. If requests reserved memory chunk by
+                // chunk, half-read bodies could fill the budget, and each would wait for the others
+                // to free some.
                 let mut reserved = self.budget.reservation(&self.transfer);
                 let has_room =
                     Box::pin(reserved.grow_to_within(expected_bytes, BODY_ROOM_TIME_MAX)).await;
@@ -282,12 +285,15 @@ impl IncomingBody {
         Ok(body)
     }
 
-    /// Deals with the unread rest of the body once the response is ready, and returns true if the
-    /// connection can be reused.
+    /// Discards any part of the request body that the handler has not read. Returns true if the end
+    /// of the body was reached, so that the connection can be reused for another request.
     ///
-    /// That is the case if the body was read to its end, or if a short rest arrives promptly.
-    /// Otherwise a task discards the rest while the response is sent, so that the client sees the
-    /// response. A client that waits for 100 Continue does not have to send its body.
+    /// If the unread part is long or arrives slowly, this returns false, and a background task
+    /// keeps discarding it while the response is sent. Closing a socket with unread input would
+    /// reset the connection, and the client could lose the response.
+    ///
+    /// If the client is still waiting for `100 Continue`, it may never send the body, so this
+    /// returns false at once.
     pub async fn is_at_end(self, lingering: &TaskTracker) -> bool {
         let is_fully_read;
         let awaits_continue;

@@ -70,8 +70,11 @@ pub fn encode_with<B: Into<Bytes>, E>(
     })
 }
 
-/// A query result caches each of its encodings under a number. Returns the number for the
-/// uncompressed JSON of this `view` and `layout`. The compressed JSON uses the next higher number.
+/// A query result caches each of its encodings under a number. This returns the number for one
+/// uncompressed JSON encoding. `view` selects one of the JSON structures in which endpoints present
+/// the result, and `layout` selects compact or pretty printing.
+///
+/// The same JSON in compressed form is cached under the next higher number.
 pub fn plain_form(view: usize, layout: Layout) -> usize {
     let layout_offset = if layout == Layout::Pretty { 2 } else { 0 };
     view * FORMS_PER_VIEW + layout_offset

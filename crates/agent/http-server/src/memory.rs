@@ -164,15 +164,18 @@ struct State {
     next_number: u64,
 }
 
-/// The budget's record of one reservation: its size, and the speed of its client.
+/// The memory that one HTTP request has reserved, and how fast its client sends or reads data. When
+/// memory runs out, the server frees some by aborting the request with the slowest client.
 #[derive(Debug)]
 struct Holding {
     client: IpAddr,
     bytes: usize,
-    /// The connection whose speed is measured. This is `None` while the server works on the
-    /// request, because the client then has no influence on when the memory is freed.
+    /// The client's connection, whose speed is measured. When memory runs out, the server aborts
+    /// requests whose clients send or read too slowly. This is `None` while the client is only
+    /// waiting for the server, so that the client is not blamed for that delay.
     transfer: Option<Arc<Transfer>>,
-    /// When the current measurement of the speed began.
+    /// When we began to measure how fast the client sends or reads data. The speed decides whether
+    /// its request is aborted when memory runs out.
     measuring_since: Instant,
     /// The connection's `moved_bytes` at `measuring_since`.
     moved_bytes_at_start: u64,
@@ -284,8 +287,9 @@ impl Reservation {
         }
     }
 
-    /// Records that the client has nothing left to send or read. Only the server can free the
-    /// memory now, so the client's speed no longer matters.
+    /// Records that the client has finished sending its request body or reading its response. When
+    /// memory runs out, the server aborts requests with slow clients to free their reservations.
+    /// After this call, this reservation is exempt from that.
     pub fn client_is_done(&self) {
         if let Some(holding) = self.budget.lock().holdings.get_mut(&self.number) {
             holding.transfer = None;
@@ -383,8 +387,11 @@ impl State {
         true
     }
 
-    /// Sets how many bytes are reserved under the id `number`, even if that exceeds the budget.
-    /// Also restarts the measurement of the client's speed on the connection `transfer`.
+    /// Changes the size of the reservation with the id `number` to `bytes`, even if that exceeds
+    /// the memory budget. This is called once a response is built.
+    ///
+    /// It also starts to measure how fast the client reads the response on the connection
+    /// `transfer`, because slow clients are aborted when memory runs out.
     fn replace(&mut self, number: u64, bytes: usize, transfer: &Arc<Transfer>) {
         let Some(holding) = self.holdings.get_mut(&number) else {
             return;
@@ -424,10 +431,11 @@ impl State {
         slowest_number
     }
 
-    /// Frees the memory of the reservation with the id `number`.
+    /// Removes the reservation with the id `number`, which returns its bytes to the memory budget.
     ///
-    /// The result is the connection that was using the memory, if its client is still sending or
-    /// reading the data. The caller can use it to abort the request.
+    /// A reservation can be taken away from a slow client that is still sending or reading. In that
+    /// case this returns the client's connection. The caller must abort the request on it, so that
+    /// the memory is really freed.
     fn release(&mut self, number: u64) -> Option<Arc<Transfer>> {
         let holding = self.holdings.remove(&number)?;
         self.held_bytes -= holding.bytes;

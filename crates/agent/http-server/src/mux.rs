@@ -114,7 +114,8 @@ fn decoded_prefix(path: &str, end: usize) -> Option<Cow<'_, str>> {
     Some(decoded.into())
 }
 
-/// Applies `clean` to a string.
+/// Resolves the empty, `.` and `..` segments of a path. This is `clean` for a string instead of
+/// bytes.
 fn clean_str(path: &str) -> Cow<'_, str> {
     match clean(path.as_bytes()) {
         Cow::Borrowed(_) => Cow::Borrowed(path),

@@ -120,7 +120,9 @@ impl Params {
     }
 }
 
-/// Splits a value into the part before `?token=` and the token after it, if it contains one.
+/// Splits a query parameter at `?token=`, and returns the text before it and the ACL token after
+/// it, if there is one. A token ends up inside another parameter when a script appends `?token=` to
+/// a URL that already has a query.
 fn split_at_token(value: &str) -> (&str, Option<&str>) {
     const NAME: &str = "token=";
     for (position, _) in value.match_indices('?') {

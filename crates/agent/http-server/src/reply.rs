@@ -34,14 +34,11 @@ pub const GZIP_BYTES_MIN: usize = 1400;
 /// use at most [`ANSWERS_BYTES_MAX`].
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
-/// The largest cached body that HTTP responses may share without being charged for it.
+/// The agent has a memory budget for HTTP responses that clients have not read yet. A response that
+/// reuses a cached body does not count against that budget if the body is at most this large.
 ///
-/// The agent has a memory budget for responses that clients have not read yet. If a shared body is
-/// larger than this, each response is charged its full size, because a single slow client can keep
-/// the whole body in memory.
-///
-/// The request that first built the body may have reserved memory in order to build it. That memory
-/// stays charged, whatever the body's size (see `shared`).
+/// If the cached body is larger, each response counts with the body's full size, because a single
+/// slow client can keep the whole body in memory.
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
 /// The memory budget for all large responses, until their clients have read them.
@@ -74,10 +71,9 @@ pub struct Reply {
     /// The memory that the handler reserved in advance for building a large body. `None` if it
     /// reserved none.
     pub reservation: Option<Reservation>,
-    /// `Some` if this request built a large body and cached it for other requests. All large bodies
-    /// share one memory budget. While the `Reading` exists, this request's client is held
-    /// responsible for the body's share. If the client reads too slowly while other requests need
-    /// memory, this request can be aborted.
+    /// `Some` if this request built a large body and cached it for other requests. The memory for
+    /// that body is already reserved. The guard lets the server take the reservation back, by
+    /// aborting this request, if memory runs out while the client reads too slowly.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -102,7 +98,8 @@ pub enum ErrorCause {
 #[derive(Debug)]
 pub struct PackedBody {
     pub answer: Arc<SharedAnswer>,
-    /// The key under which `answer` caches the compressed bytes.
+    /// A query result caches several encodings of itself, such as compact or pretty JSON, each
+    /// under a number. This is the number for the compressed body of this response.
     pub form: usize,
 }
 
@@ -166,8 +163,8 @@ impl Reply {
         Reply::encoded(Bytes::from(to_json(value, layout)))
     }
 
-    /// Creates the reply `true` or `false`, which most writes return. It gets few headers, so the
-    /// header map is not preallocated: a small one is quicker to allocate.
+    /// Creates the reply `true` or `false`, which most writes return. This reply gets only a few
+    /// headers, so it saves time by not reserving room for `HEADERS_USUAL` of them.
     pub fn flag(value: bool, layout: Layout) -> Reply {
         let line = if value { "true\n" } else { "false\n" };
         let text = if layout == Layout::Pretty {
@@ -286,11 +283,11 @@ impl Reply {
     }
 }
 
-/// A guard that marks a client as still reading a cached response body that its request built.
+/// A guard that lives while a client reads a large response body that its request has built and
+/// cached. It holds the memory reservation for that body.
 ///
-/// While the guard lives, the client is responsible for the body's memory. If it reads too slowly
-/// while other requests need memory, its request is aborted. Other responses that share the body
-/// are not affected.
+/// If the memory budget runs out while this client reads too slowly, the server aborts the client's
+/// request and takes the reservation back.
 #[derive(Debug)]
 pub struct Reading(Arc<Reservation>);
 

@@ -33,8 +33,9 @@ pub const WRITE_BYTES_MIN: usize = 64 << 10;
 /// the response to begin. That is enough time for every request except a blocking query.
 const HALF_CLOSE_RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// How long a half-closed connection is kept open for each further chunk of a streamed response.
-/// The time is short, because the client of a quiet stream has most likely gone away.
+/// The longest pause between two chunks of a streamed response, once the client has closed its
+/// sending side. After a longer pause, the server closes the connection. The limit is short,
+/// because the client has most likely disconnected entirely.
 const HALF_CLOSE_PART_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A request line and headers up to this size are not charged to any memory budget, because they
@@ -51,14 +52,16 @@ pub struct ClientStream<S> {
     stream: S,
     /// The connection's counters and request state, which the rest of the server shares.
     transfer: Arc<Transfer>,
-    /// Finds the request lines in the input, and percent-encodes them.
+    /// Percent-encodes characters in incoming request lines that hyper would otherwise reject, such
+    /// as quotes in a URL.
     lines: RequestLines,
     /// Bytes that were read, but not passed to hyper yet.
     pending: Bytes,
     heads: Heads,
     /// Present while the client reads more slowly than the response is written.
     stall: Option<Stall>,
-    /// The timer that starts when the client half-closes, and restarts with each write after that.
+    /// Starts when the client closes its sending side while a response is pending, and restarts
+    /// whenever a part of the response is written. When it fires, the connection is closed.
     half_close: Option<Pin<Box<Sleep>>>,
 }
 
@@ -70,9 +73,11 @@ pub struct Heads {
     bytes_max: usize,
     /// The bytes received since the last request was answered.
     bytes: usize,
-    /// The number of requests that the connection had started when `bytes` was last updated. If
-    /// `Transfer::requests` differs from it, the headers that `bytes` was counting have fully
-    /// arrived, and `bytes` is reset to 0 for the next request's headers.
+    /// The number of requests that had begun on this connection when `self.bytes` was last updated.
+    ///
+    /// `self.bytes` measures the headers of the next request, so that memory can be reserved for
+    /// long ones. When the connection's request count moves past this number, those headers are
+    /// complete, and `self.bytes` starts again at 0.
     requests: u64,
     /// The memory reserved from `budget` for a long request line and headers. It stays reserved
     /// after the request ends, because hyper's buffer never shrinks.
@@ -88,9 +93,11 @@ struct Stall {
 }
 
 impl<S> ClientStream<S> {
-    /// Wraps a client's stream. `lines` tracks where requests begin, and percent-encodes their
-    /// request lines. `first_bytes` holds the first bytes of the next request, which must already
-    /// have passed through `lines`.
+    /// Wraps a client's stream. `lines` percent-encodes the characters in request lines that hyper
+    /// would reject.
+    ///
+    /// `first_bytes` is any input that the caller has already read from `stream`. It is passed to
+    /// hyper first and unchanged, so it must already have been encoded by `lines`.
     pub fn new(
         stream: S,
         transfer: Arc<Transfer>,
@@ -154,11 +161,13 @@ impl<S> ClientStream<S> {
             .get_or_insert_with(|| Box::pin(sleep(time_max)));
         ready!(timer.as_mut().poll(context));
 
-        // The time allowed after the client closed its sending side has run out. Normally, report
-        // the end of input now, which closes the connection. But keep waiting if a write of the
-        // response is blocked because the client reads slowly (`stall`). `poll_overdue` has its own
-        // time limit for that case. When the write completes, `poll_flush` wakes this task, and the
-        // `half_close` timer starts again.
+        // The client has closed its sending side, and the time limit for sending it more of the
+        // response has passed. Normally, report the end of input, which makes hyper close the
+        // connection.
+        //
+        // But if a write is blocked (`stall`), the response is ready and the client is just reading
+        // it slowly. Keep the connection open then. Blocked writes have a separate time limit, in
+        // `poll_overdue`.
         if self.stall.is_some() {
             Poll::Pending
         } else {
@@ -166,13 +175,15 @@ impl<S> ClientStream<S> {
         }
     }
 
-    /// Gives a client that has half-closed its connection a new period to wait for its response.
+    /// Restarts the timer that closes the connection of a client that has shut down its sending
+    /// side. This is called whenever the response makes progress, so that a long response is not
+    /// cut off.
     fn restart_half_close_timer(&mut self, context: &Context<'_>) {
         let old_timer = self.half_close.take();
         if old_timer.is_some() {
-            // The `half_close` timer was removed above, and only the next `poll_read` creates a new
-            // one. Wake the task so that hyper calls it. Otherwise the connection might never time
-            // out.
+            // We have just removed the timer that closes a half-closed connection. Only `poll_read`
+            // starts a new timer, so wake the task to make hyper call `poll_read`. Otherwise the
+            // connection might never time out.
             context.waker().wake_by_ref();
         }
     }
@@ -313,8 +324,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         }
         if self.stall.is_some() {
             self.stall = None;
-            // A blocked write has completed. The timeout for a half-closed connection is ignored
-            // while a write is blocked, so start it again.
+            // A blocked write has completed. If the client has closed its sending side, the timer
+            // that then closes the connection may have expired while the write was blocked. Restart
+            // that timer, so that the server has time to send the next part of the response.
             self.restart_half_close_timer(context);
         }
         polled

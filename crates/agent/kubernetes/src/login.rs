@@ -44,8 +44,10 @@ impl Authenticator {
         }
     }
 
-    /// Returns the credentials for the next request. The user's plugin runs only if none of the
-    /// other credentials is usable.
+    /// Returns the credentials for the next request to the Kubernetes API. A token, password or
+    /// client certificate from the kubeconfig is preferred. If none of those is usable and the
+    /// kubeconfig names a credential plugin (a program that prints credentials), the plugin's
+    /// output is used.
     pub async fn login(&self, cluster: &Cluster) -> Result<Login, ConfigError> {
         let authorization = self.read_authorization();
         let identity_pem = self.read_identity();

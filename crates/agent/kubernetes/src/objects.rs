@@ -121,7 +121,9 @@ pub struct PodStatus {
     pub host_ip: String,
 }
 
-// `field_identifier` reads the enum from a bare string, which is all that the decoder offers.
+// Kubernetes objects are parsed with `tribune_api::decode`, which does not support serde's usual
+// way of reading an enum. `field_identifier` makes serde read the variant from a plain string
+// instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(field_identifier)]
 pub enum PodPhase {

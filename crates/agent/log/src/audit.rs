@@ -33,7 +33,9 @@ const RESERVED_BYTES: u64 = 1 << 20;
 /// How often a failed write to an audit log file is retried. While there is nothing to write, the
 /// writer checks equally often that the file still exists and has disk space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a response waits for its line to be written, and how long shutdown waits for each sink.
+/// The longest wait for lines to be written to an audit log file. It applies at shutdown. It also
+/// applies with `delivery_guarantee = "enforced"`, where each HTTP response is held back until its
+/// request is recorded in the file.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The audit log, which writes each line to all of its sinks. It is disabled if it has no sinks.
@@ -78,7 +80,8 @@ struct Queue {
     is_stuck: bool,
 }
 
-/// A file to which all queued lines have been written.
+/// The result of `write_queued`: the open audit log file, and whether it has room for further
+/// lines.
 struct WrittenFile {
     file: LogFile,
     /// True if the attempt to reserve disk space beyond the end of the file succeeded.
@@ -193,8 +196,9 @@ impl Sink {
         }
     }
 
-    /// The loop of the sink's thread. It writes when lines arrive, and after each `RETRY_INTERVAL`.
-    /// While writes fail, new lines do not end the pause.
+    /// Runs the thread that writes one audit log file. It writes as soon as lines are queued, and
+    /// at least once per `RETRY_INTERVAL`. While the file cannot be written, it tries only once per
+    /// `RETRY_INTERVAL`, so that it does not spin.
     fn run(&self, mut file: Option<LogFile>) {
         loop {
             let has_no_work = |queue: &mut Queue| queue.lines.is_empty() || queue.is_stuck;
@@ -213,9 +217,9 @@ impl Sink {
             Ok(written) => written,
             Err(error) => return self.report_stuck(error),
         };
-        // `write_queued` tries to preallocate disk space for future audit lines before it writes
-        // the queued ones. If that preallocation failed, try it once more, because the file may
-        // have been reopened or rotated in the meantime.
+        // `write_queued` tries to preallocate disk space for future audit lines. If that failed,
+        // try once more. The failure may have concerned an old file, which has since been replaced
+        // because it was deleted or rotated.
         let reserved = if written.is_reserved {
             Ok(())
         } else {
@@ -229,9 +233,9 @@ impl Sink {
         self.report(reserved, is_stuck);
     }
 
-    /// Opens the file if necessary, tries to reserve disk space, and writes the queued lines. The
-    /// lines are written even if the disk is full, because a previous call has already reserved
-    /// space for them.
+    /// Opens the audit log file if necessary, tries to preallocate disk space for future lines, and
+    /// writes the queued lines. If the preallocation fails because the disk is full, the queued
+    /// lines are written anyway. They normally fit into space that was preallocated earlier.
     fn write_queued(&self, file: Option<LogFile>) -> io::Result<WrittenFile> {
         let mut file = match file {
             Some(file) => file,
@@ -262,7 +266,8 @@ impl Sink {
         })
     }
 
-    /// Records that lines cannot be written at all.
+    /// Marks this audit log file as unwritable, and logs `error` unless the file was already
+    /// failing. HTTP responses then stop waiting for their audit lines to be written.
     fn report_stuck(&self, error: io::Error) {
         let is_stuck = true;
         self.report(Err(error), is_stuck);

@@ -137,7 +137,9 @@ impl Writer {
         });
     }
 
-    /// Waits up to `limit` until all queued lines are written. Does not wait if the queue is full.
+    /// Waits up to `limit` until all queued log lines are written. To do so, it adds a marker to
+    /// the queue. If the queue is full, it returns at once, because waiting for room could take
+    /// longer than `limit`.
     pub fn flush(&self, limit: Duration) {
         let (done_sender, done_receiver) = sync_channel(1);
         if self.queue.try_send(Request::Flush(done_sender)).is_ok() {

@@ -21,23 +21,24 @@ pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// The maximum number of refused Consul agents that a server names in one gossip tag, because the
 /// size of tags is limited. The server's log still mentions every refused agent.
 pub(crate) const NAMES_MAX: usize = 32;
-/// The maximum number of Consul agents that a server remembers as having a valid certificate. It
-/// equals the number of connections that a server accepts.
+/// A server remembers which Consul agents have shown it a valid certificate, so that it can correct
+/// other servers that still list them as lacking one. This is the maximum number of agents that it
+/// remembers. It equals the number of connections that a server accepts.
 ///
-/// Once the limit is reached, the server cannot record that a further agent has fixed its
-/// certificate. That agent may then stay on the list of agents with invalid certificates until
-/// `AGENT_SHOWN_FOR` has passed.
+/// Beyond this limit, a repaired agent may stay on the other servers' lists until `AGENT_SHOWN_FOR`
+/// has passed.
 const PROOFS_MAX: usize = 8192;
 
-/// Evidence that a Consul agent has a valid certificate. It lets the servers stop reporting an
-/// agent whose certificate or signing request they refused earlier. `Signed` is the stronger
-/// evidence, and also counts as `Connected`.
+/// Evidence that a Consul agent's certificate works. Servers keep a list, for operators, of the
+/// agents that had a certificate problem. This evidence takes an agent off that list.
+///
+/// The variants are ordered from weaker to stronger evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Proof {
     /// The agent has connected with a valid certificate.
     Connected,
-    /// The agent has received a new certificate. If a server refused to renew an agent's
-    /// certificate, only this shows that the problem is solved. Connecting does not, because the
+    /// A server has signed a new certificate for the agent. This is the only evidence that a failed
+    /// renewal has been fixed. A successful connection would not prove that, because the agent's
     /// old certificate works until it expires.
     Signed,
 }
@@ -122,8 +123,8 @@ impl CertificateRefusals {
     /// Records that the Consul agent at `address` has just connected with a valid certificate
     /// (`Proof::Connected`), or has just received a new certificate (`Proof::Signed`).
     ///
-    /// `Signed` proves more than `Connected`. So if `Signed` is already stored for the agent, a
-    /// later `Connected` is ignored, and the stored entry still expires at its original time.
+    /// `Connected` never replaces a stored `Signed`. Only `Signed` shows that the agent can renew
+    /// its certificate, and that information would be lost.
     pub fn prove(&mut self, address: IpAddr, proof: Proof, now: Instant) {
         let should_store = match self.proofs.get(&address) {
             Some(stored) => proof >= stored.proof,
@@ -137,9 +138,10 @@ impl CertificateRefusals {
     /// Computes two lists of Consul agents, which this server publishes as gossip tags. `own_name`
     /// is this server's name.
     ///
-    /// The first list has the agents whose certificate or signing request this server has recently
-    /// refused, and that have not shown a working certificate since. The second has the agents that
-    /// other servers still list as refused, although this server has seen their certificates work.
+    /// The first list has the agents whose certificate problem this server has recently seen. It is
+    /// shown to operators. The second list has the agents that other servers report as having such
+    /// a problem, although this server has seen their certificates work. It tells those servers to
+    /// stop reporting them.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
         self.proofs.retain(|_, stored| is_recent(stored.at, now));
         self.drop_settled_refusals(members, own_name, now);
@@ -164,12 +166,11 @@ impl CertificateRefusals {
                 .get(&address)
                 .is_some_and(|stored| stored.proof >= refusal.needs);
             // This server has refused a Consul agent because of a certificate problem. Check
-            // whether another server has announced by gossip that the problem is solved. The
-            // announcement must show what `refusal.needs` asks for, or say that the agent has
-            // received a new certificate (`Signed`), which is always enough.
+            // whether another server has announced by gossip that the problem is solved.
             //
-            // Announcements have no timestamp, so we also believe one that was made before our
-            // refusal.
+            // `refusal.needs` is the evidence that we require: a successful connection, or a newly
+            // signed certificate. A newly signed certificate is always enough. Announcements have
+            // no timestamp, so we cannot check that one is newer than our refusal.
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
             let is_repaired =
@@ -196,13 +197,12 @@ impl CertificateRefusals {
                 announced.insert(address);
             }
         }
-        // `self.proofs` records which Consul agents have shown this server a valid certificate. If
-        // another server reports one of those agents as lacking a certificate, we correct the
-        // report by gossip. `self.announced` holds the agents for which we did so last time, and
-        // `announced` those for which it is still necessary.
+        // If another server wrongly reports that a Consul agent lacks a valid certificate, we
+        // correct it by gossip, using our evidence in `self.proofs`. `self.announced` holds the
+        // agents for which we did so last time, and `announced` those for which we still do.
         //
-        // Delete the record of each agent that needs no more correction. Otherwise, if its
-        // certificate broke again, we would wrongly tell the other servers that it still works.
+        // Once a correction has worked, delete the evidence for it. Otherwise, if the agent's
+        // certificate broke again, we would use the old evidence to contradict a true report.
         for address in self.announced.difference(&announced) {
             self.proofs.remove(address);
         }
@@ -221,7 +221,8 @@ fn consul_agent_address(members: &Members, name: &str) -> Option<IpAddr> {
     Some(agent.address.ip().to_canonical())
 }
 
-/// Collects the lines of `tag` from all living members except this server.
+/// Reads the gossip tag named `tag` from all living members except this server, and merges the
+/// values. Each value lists Consul agents, one per line.
 fn lines_of_others<'a>(members: &'a Members, own_name: &str, tag: &str) -> SortedSet<&'a str> {
     let others = members.values().filter(|member| &*member.name != own_name);
     let living = others.filter(|member| member.status == MemberStatus::Alive);

@@ -52,8 +52,8 @@ const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// The time that gossip needs to tell the whole pool that a server has returned.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
 /// How many times this server tells the gossip pool that a Consul server has returned. A migration
-/// to Tribune marks Consul's servers as having left. If one restarts, this message clears the mark,
-/// which would otherwise make it look unhealthy.
+/// to Tribune marks Consul's servers as having left. If they are restarted later, this message
+/// clears the mark. Otherwise they would consider each other unhealthy, although they are running.
 ///
 /// The message has no effect on a member that has not yet noticed the restart. Some members take
 /// longer to notice, so the message is repeated.
@@ -65,10 +65,11 @@ const FIRST_JOIN_TIME: Duration = Duration::from_secs(1);
 /// standby (rejecting writes until data is migrated from Consul).
 const DECISION_TIME: Duration = Duration::from_secs(2);
 
-/// Sets an agent's initial gossip tags for a pool that Consul's agents can join. The `role` tag
-/// always says "client", so that Consul's agents do not mistake a Tribune server for one of their
-/// own. Whether the agent really is a server goes into `TRIBUNE_ROLE`, a tag that only Tribune
-/// reads.
+/// Sets the gossip tags with which an agent starts in a pool that Consul's agents can join.
+///
+/// Even a Tribune server starts with the `role` tag of a client agent, so that Consul's agents do
+/// not send it requests before it is ready for them. Its real role goes into `TRIBUNE_ROLE`, a tag
+/// that only Tribune reads.
 pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) {
     let role = if config.role.server {
         agents::TRIBUNE_ROLE_SERVER
@@ -165,8 +166,9 @@ async fn follow_pool(
     let mut members = gossip.watch();
     let mut knows_pool = gossip.knows_pool();
     let mut is_offered = false;
-    // True only during the loop iteration right after this server has fetched the complete member
-    // list from another gossip member.
+    // Before this server advertises itself to Consul's agents, it may need an up-to-date list of
+    // the gossip pool's members, so that it overlooks no Consul server. This flag is true if the
+    // previous iteration of the loop has just fetched that list.
     let mut has_fresh_list = false;
     let mut exchange_attempts = 0;
     let mut logged_policy = ServingPolicy::default();
@@ -208,28 +210,29 @@ async fn follow_pool(
         let is_settled = policy.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         publish(&pool.is_settled, is_settled);
 
-        // A server that has caught up with the leader waits until its gossip tags contain its
-        // cluster id. Without the id, it cannot tell the servers of its own cluster from those of
-        // other clusters.
+        // Do not advertise this server to Consul's agents until its own gossip tags contain its
+        // cluster id. `OtherServers::of` compares gossip tags to find the servers of other
+        // clusters. Without our id there, it could overlook another cluster that already serves
+        // those agents.
         let awaits_cluster_id = candidate.is_current && !is_offered && !has_cluster_tag(pool);
         let yields_to_other_cluster = other_servers.winner.is_some();
         let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
         let should_offer = may_offer && candidate.offers_itself(&census);
         // Before this server advertises itself to Consul's agents, it must be sure that it has not
-        // overlooked a Consul server in the gossip pool. Decide whether our current member list is
-        // reliable enough for that.
+        // overlooked a Consul server in the gossip pool. Decide whether our member list is reliable
+        // enough for that.
         //
-        // `mode` says whether this cluster accepts writes. It is set when a new cluster meets other
-        // servers or starts in standby, or by an operator's command. If it is set, any complete
-        // member list will do. If it is not set, this server may be joining Consul's pool at this
-        // very moment, and may not have heard of Consul's servers yet. It must then fetch a fresh
-        // list from another member.
+        // If `mode` is set, a migration from Consul has already begun, and `mode` records whether
+        // this cluster is in charge. Any complete member list will then do. Otherwise, this server
+        // may be joining Consul's pool at this very moment, so it needs a list that it has just
+        // fetched from another member.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
         let knows_all_consul_servers = has_fresh_list || trusts_member_list;
         // Start or stop advertising this server to Consul's agents. Stopping is always safe.
-        // Starting requires that we know all Consul servers in the gossip pool, so we may first
-        // have to fetch the member list from another member. If there is no member to ask, do
-        // nothing until the next iteration of the loop.
+        // Starting is not safe if we have overlooked running Consul servers, because the agents
+        // would then split their requests between two clusters. So we may first have to fetch the
+        // member list from another member. If there is no member to ask, do nothing until the next
+        // iteration of the loop.
         if should_offer != is_offered {
             if knows_all_consul_servers || !should_offer {
                 change_role(pool, gossip, should_offer).await?;
@@ -300,8 +303,9 @@ async fn note_other_servers(
     let yields_to_other_cluster = !others.preferred.is_empty();
     let sees_others = others.lists_consul_server || yields_to_other_cluster;
     let has_met = match mode {
-        // The tag `MET_SERVERS` only helps the leader choose the cluster's first mode (whether to
-        // accept writes). A mode is already set, so remove the tag.
+        // The gossip tag `MET_SERVERS` tells the leader of a new cluster that another cluster
+        // exists, so that the leader makes the new cluster reject writes. Once the cluster has a
+        // mode, that decision has been made, so remove the tag.
         Some(_) => false,
         None if is_new_cluster && sees_others => true,
         None => return Ok(()),
@@ -310,12 +314,12 @@ async fn note_other_servers(
         return Ok(());
     }
     // A new Tribune cluster that finds Consul servers in its gossip pool must reject writes until
-    // Consul's data has been migrated. The marker file `MET_CONSUL` makes this server keep asking
-    // its leader for that, even after a restart.
+    // Consul's data has been migrated. The gossip tag `MET_SERVERS` tells the leader to reject
+    // them, and the marker file `MET_CONSUL` restores that tag after a restart.
     //
-    // Do not create the file if the servers that we have found belong only to another Tribune
-    // cluster. This server may later restart as a member of that cluster, and would then wrongly
-    // ask it to reject writes.
+    // Do not create the file if we have found only servers of another Tribune cluster. An operator
+    // may restart this server to add it to that cluster, and the restored tag would then wrongly
+    // tell that cluster to reject writes.
     let has_met_consul = has_met && others.lists_consul_server;
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
@@ -324,10 +328,10 @@ async fn note_other_servers(
 /// Removes the gossip tags `MET_SERVERS` and `ASKS_FOR_STANDBY` from this server, once the cluster
 /// has an id and the leader has had time to see the tags.
 ///
-/// A new server sets these tags to ask that its cluster start in standby, a mode that rejects
-/// writes. While the tags are set, the servers wait for the leader to choose a mode, and do not
-/// advertise themselves to Consul's agents. But the leader ignores the tags if the cluster is
-/// already in use. If the tags stayed, the servers would then wait forever.
+/// These tags ask the leader to make a new cluster reject writes. Until the leader has done so, the
+/// servers do not advertise themselves to Consul's agents. But the leader ignores the tags in an
+/// established cluster that already holds user data. If the tags stayed, the servers would then
+/// wait forever.
 ///
 /// Call this only after the server has caught up with the leader.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
@@ -396,17 +400,19 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
     }
 }
 
-/// Chooses the member from which to fetch a fresh member list. Successive attempts rotate through
-/// Consul's client agents and the agents of older Tribune versions, which both recognise a server
-/// only by the tag `role=consul`.
+/// Chooses the gossip member from which to fetch a fresh member list, before this server advertises
+/// itself with the tag `role=consul`. The candidates are the agents that the tag is meant for:
+/// Consul's client agents, and agents that run older versions of Tribune. Each attempt picks the
+/// next candidate.
 fn member_to_ask(census: &PoolCensus, attempt: usize) -> Option<SocketAddr> {
     let addresses = [&census.consul_clients[..], &census.earlier_agents[..]].concat();
     let position = attempt.checked_rem(addresses.len())?;
     addresses.get(position).copied()
 }
 
-/// Sets the gossip tag `role` to that of a server if `offers` is true, and else to that of a
-/// client.
+/// Starts advertising this server to Consul's agents if `offers` is true, and stops otherwise.
+/// Those agents send requests to every member whose gossip tag `role` says that it is a server. So
+/// to hide from them, this server sets the tag to the value for a client agent.
 async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<(), Stopped> {
     let role = if offers {
         agents::ROLE_SERVER
@@ -422,12 +428,12 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         return Ok(());
     };
     let has_consul_agents = gossip.watch().borrow().values().any(is_consul);
-    // There are three ways to publish the gossip tags with the new role:
-    // - `set_tags` lets them spread by gossip.
-    // - `announce_tags` also sends them directly to every member.
-    // - `reappear` makes this server pretend to fail, and then rejoin with the new tags. We need
-    //   that when Consul's agents must stop using this server, because they keep using a server
-    //   until it fails.
+    // Publish the changed `role` tag, which says whether Consul's agents may use this server.
+    // - If they may start using it, `announce_tags` sends the tags directly to every member.
+    // - If they must stop using it, `reappear` makes this server pretend to fail, and then rejoin
+    //   with the new tags. Consul's agents keep using a server until it fails.
+    // - If they must stop, but the pool has none of them, `set_tags` just lets the tags spread by
+    //   gossip.
     match (offers, has_consul_agents) {
         (false, false) => gossip.set_tags(tags).await,
         (true, false) => gossip.announce_tags(tags).await,
@@ -487,11 +493,12 @@ fn living_server_names(census: &PoolCensus) -> String {
     names.join(", ")
 }
 
-/// Watches for Consul servers that rejoin the gossip pool, and tells all members that they are
-/// back.
+/// Watches for Consul servers that rejoin the gossip pool, and tells all members that those servers
+/// are back.
 ///
-/// A migration to Tribune marks Consul's servers as having left. If they restart under the same
-/// names, they would otherwise see each other as still leaving, and therefore as unhealthy.
+/// A migration to Tribune marks Consul's servers as having left. The mark survives if the servers
+/// are restarted under the same names. Unless this function clears it, the Consul servers consider
+/// each other unhealthy.
 async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
     let mut members = gossip.watch();
     let mut previously_living = BTreeSet::new();

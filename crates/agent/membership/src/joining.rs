@@ -81,8 +81,8 @@ pub async fn keep_joining_agent(
     let cloud = CloudJoin::parse(agent).ok();
     let agent = &CloudJoin::shown(agent);
     let mut members = gossip.watch();
-    // After a join, how long to wait for `is_complete` to accept the member list before joining
-    // again.
+    // A join can succeed without bringing in the members that this agent needs, such as a server.
+    // This is how long to wait for those members to appear in the gossip pool before joining again.
     let mut members_timeout = if cloud.is_some() {
         CLOUD_DELAY_MIN
     } else {
@@ -98,10 +98,11 @@ pub async fn keep_joining_agent(
         // Failed attempts to join were retried above. `joined` is an error only if this agent has
         // left the gossip pool, and that is the only way out of this loop.
         let Ok(names) = joined else { return };
-        // `members_timeout` is how long we wait for the needed members to appear before we join
-        // again. If the host name resolved only to this agent's own address, DNS may list other
-        // agents soon. In that case, begin with a short timeout, and double it each time, up to
-        // `retry_interval`.
+        // Choose how long to wait before joining again, in case this join has not found the members
+        // that we need, such as a server. The wait is normally `retry_interval`.
+        //
+        // If the join address resolved only to this agent itself, DNS may list other agents soon.
+        // In that case, begin with a short wait, and double it each time, up to `retry_interval`.
         let reached_only_itself = names.is_empty();
         members_timeout = if reached_only_itself {
             (members_timeout * 2).min(retry_interval)

@@ -115,10 +115,12 @@ fn may_be_other_agent(agent: &str, config: &RuntimeConfig) -> bool {
 }
 
 /// Announces in gossip tags which cluster this agent belongs to and how healthy its disk is,
-/// whenever either changes. The cluster's id is also saved on disk.
+/// whenever either changes.
 ///
-/// `read` converts a value of the `cluster` channel into the `ClusterTag` to announce, the cluster
-/// that the agent used before, and the number of servers in the current cluster.
+/// The parameter `cluster` watches the agent's cluster membership, and `read` extracts three things
+/// from each value: the tag to announce, the id of the agent's previous cluster, and the number of
+/// servers in its current cluster. The last two are only saved on disk with the cluster's id, for
+/// use after a restart.
 pub async fn publish<T>(
     pool: Arc<LanPool>,
     config: RuntimeConfig,

@@ -12,7 +12,9 @@ use tribune_gossip_driver::known_agents::{self, LAN};
 
 use crate::storage;
 
-/// The marker file of a server that saw Consul's servers before its own cluster had any data.
+/// This file exists in the data directory if this server found Consul's servers in the gossip pool
+/// while its own cluster was new. After a restart, it reminds the server that its cluster must
+/// reject writes until Consul's data has been migrated.
 pub(crate) const MET_CONSUL: &str = "met-consul-servers";
 /// This file exists in the data directory if the agent was last started with `serve_consul_agents`.
 /// That setting empties the gossip label, so that Consul's agents can join the pool.

@@ -31,7 +31,8 @@ pub struct RefusedAgents {
     members: watch::Receiver<Members>,
     /// When each agent last tried to use Consul's streaming backend, by the agent's name.
     streaming: watch::Sender<SortedMap<String, Instant>>,
-    /// The agents that were refused for their certificate, and those known to have a valid one.
+    /// Tracks which agents lack a valid certificate. This includes the evidence that an agent's
+    /// certificate works again, which takes the agent off the list.
     uncertified: watch::Sender<CertificateRefusals>,
 }
 
@@ -61,9 +62,10 @@ impl RefusedAgents {
         self.refuse(address, Proof::Connected);
     }
 
-    /// Records that this server refused to renew an agent's certificate. The agent may still
-    /// connect with its old certificate, so a successful connection does not clear this record.
-    /// Getting a new certificate does.
+    /// Adds an agent to the list of agents with certificate problems, because this server refused
+    /// to renew its certificate. The agent gets off the list once a server signs a new certificate
+    /// for it (`Proof::Signed`). A successful connection is not enough, because the old certificate
+    /// works until it expires.
     pub fn note_unrenewed(&self, address: IpAddr) {
         self.refuse(address, Proof::Signed);
     }
@@ -74,7 +76,8 @@ impl RefusedAgents {
             .send_modify(|agents| agents.prove(address, Proof::Connected, Instant::now()));
     }
 
-    /// Records that this server signed a certificate for an agent's own use.
+    /// Records that this server has signed a new TLS certificate for the Consul agent at `address`.
+    /// This takes the agent off the list of agents with certificate problems.
     pub fn note_signed(&self, address: IpAddr) {
         self.uncertified
             .send_modify(|agents| agents.prove(address, Proof::Signed, Instant::now()));

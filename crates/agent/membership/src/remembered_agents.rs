@@ -42,15 +42,19 @@ pub(crate) async fn record(
     let on_disk = use_disk(data_dir.clone(), |dir| known_agents::read(dir, LAN)).await;
     let mut on_disk = on_disk.unwrap_or_default();
     while members.changed().await.is_ok() {
-        // If no list of other agents is on disk yet, save one without delay, because this agent
-        // might restart soon. At startup, `check_label` refuses an accidental change of the gossip
-        // label, which would cut this agent off from the others. But it does so only if the saved
-        // list shows that there are other agents.
+        // Normally, wait a while before saving the list of other agents, so that several changes
+        // share one write.
+        //
+        // Skip the wait if no list is on disk yet, because this agent might restart soon. At
+        // startup, `check_label` needs the saved list to detect a configuration change that would
+        // cut this agent off from the others.
         if !on_disk.is_empty() {
             sleep(RECORD_DELAY).await;
         }
         let others = known_agents::others(&members.borrow_and_update(), own_name);
-        // An empty list is not written: if all other agents have failed, they may still come back.
+        // If all other agents have failed, `others` is empty. Keep the old addresses on disk in
+        // that case. Those agents may come back, and this agent needs their addresses to rejoin
+        // them after a restart.
         if others != on_disk && !others.is_empty() {
             on_disk.clone_from(&others);
             use_disk(data_dir.clone(), move |dir| {

@@ -73,8 +73,9 @@ fn still_removed(
     removed
 }
 
-/// Returns the servers to forget: those whose datacenter has no living server, and is reported as
-/// removed by a living member.
+/// Returns the members of the WAN pool that belong to a datacenter that no longer exists. A
+/// datacenter counts as gone if none of its servers is alive, and some living member's gossip tag
+/// lists it as removed.
 fn servers_to_forget(pool: &Members) -> Vec<NodeName> {
     let living = pool
         .values()

@@ -33,7 +33,8 @@ impl ServedAgents {
     }
 }
 
-/// One connection on which a call has succeeded.
+/// A guard for a connection from a Consul agent on which this server has successfully answered an
+/// RPC. While the guard lives, the agent counts as having switched to Tribune's servers.
 #[derive(Debug)]
 pub struct ServedConnection {
     agents: ServedAgents,

@@ -21,13 +21,14 @@ const FILE: &str = "claim-to-consul-agents.json";
 /// agents. The server announces the priority in its initial gossip tags.
 pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
-    // The file shares the list format of `known_agents`, but holds only one item.
+    // `FILE` stores the cluster's priority as a JSON list with a single string. It is a list only
+    // so that the functions of `known_agents` can read and write it.
     ClaimTag::parse(&stored.unwrap_or_default().concat())
 }
 
-/// If several Tribune clusters share a gossip pool, only the one with the highest priority may act
-/// as the servers of Consul's agents. This type tracks the priority of this server's cluster, and
-/// whether another cluster has precedence.
+/// If several Tribune clusters share a gossip pool, only the one with the highest priority may
+/// serve Consul's agents. The cluster that began to serve them first has the highest priority. This
+/// type tracks the priority of this server's cluster, and whether another cluster outranks it.
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
     /// A copy of what this server last saved on disk. When several Tribune clusters share a gossip
@@ -35,11 +36,12 @@ pub(crate) struct ClaimTracker<'a> {
     /// priority of this server's own cluster and, if a different cluster has won, the id of that
     /// cluster.
     stored: ClaimTag,
-    /// The `serving` argument of the previous call to `update`. `update` compares it with the new
-    /// argument, to notice when an operator switches the cluster to the mode `Serving`.
+    /// The `serving` argument of the previous call to `update`, or `None` until the server has
+    /// caught up with the Raft log.
     ///
-    /// This field is `None` before the first call, and until the server has caught up with the Raft
-    /// log.
+    /// `update` compares it with the new argument to detect that an operator has run `tribune
+    /// operator mode -set=serving`. That command tells this server to stop waiting for a missing
+    /// cluster that used to serve Consul's agents.
     last_serving: Option<ServingState>,
 }
 
@@ -70,19 +72,20 @@ impl<'a> ClaimTracker<'a> {
         }
     }
 
-    /// Recomputes this cluster's priority, announces it in a gossip tag, and saves it on disk. The
-    /// priority decides which Tribune cluster in the pool serves Consul's agents.
+    /// Recomputes this cluster's priority for serving Consul's agents, announces it in a gossip
+    /// tag, and saves it on disk. If two Tribune clusters end up in one gossip pool, the priority
+    /// decides which of them serves those agents. The cluster that began to serve them first wins.
     ///
-    /// `serving` describes whether this server currently serves them. It is `None` until the server
-    /// has caught up with the Raft log, and the priority then stays unchanged.
+    /// `serving` says whether this server currently serves the agents. It is `None` until the
+    /// server has caught up with the Raft log, and the priority then stays unchanged.
     pub async fn update(
         &mut self,
         others: &OtherServers,
         serving: Option<ServingState>,
     ) -> Result<(), Stopped> {
         // When several Tribune clusters share a gossip pool, the one with the highest priority (its
-        // "claim") serves Consul's agents. Update our cluster's priority to reflect `serving`,
-        // which says whether we are serving those agents at the moment.
+        // "claim") serves Consul's agents. A cluster's priority rises once it has begun to serve
+        // them, so that a newer cluster cannot take them over. Update our priority accordingly.
         //
         // Start from `own_claim`, the highest priority that any server of our cluster has published
         // by gossip. If we started from the value on our own disk, a server that has just joined
@@ -104,12 +107,12 @@ impl<'a> ClaimTracker<'a> {
             _ => false,
         };
         self.last_serving = serving;
-        // Build the gossip tag `SERVES_CONSUL`, from which the servers in the pool work out which
-        // Tribune cluster serves Consul's agents. `claim` is our cluster's priority.
+        // Build the gossip tag from which the servers in the pool work out which Tribune cluster
+        // serves Consul's agents. `claim` is our cluster's rank in that choice.
         //
-        // `awaited` is normally `None`. But Consul's agents may have been using another Tribune
-        // cluster before this server restarted. Until that cluster reappears in the pool, `awaited`
-        // holds its id.
+        // `awaited` is the id of another cluster that served those agents before this server
+        // restarted, and that is missing from the pool. It may only be down for a moment, so we do
+        // not take over its agents unless an operator has told us to.
         let announced = ClaimTag {
             claim,
             awaited: if is_ordered_to_serve {
@@ -122,14 +125,10 @@ impl<'a> ClaimTracker<'a> {
             .set_tags([(SERVES_CONSUL, Some(&announced.to_string()))])
             .await?;
 
-        // Of the Tribune clusters in a gossip pool, only the one with the highest priority may
-        // serve Consul's agents. If that is another cluster, `others.winner` is its id. Save the id
-        // on disk, even if that cluster is currently missing from the pool. Otherwise this server
-        // could take over those agents after a restart.
-        //
-        // An operator can tell this server to stop waiting for a missing cluster. `others` was
-        // computed before we noticed that command, so the id stays on disk until the next call to
-        // `update`.
+        // Only one Tribune cluster in a gossip pool may serve Consul's agents. If another cluster
+        // has won that role, `others.winner` is its id. Save the id on disk, even if that cluster
+        // is currently missing from the pool. Otherwise this server could take over those agents
+        // after a restart.
         let to_store = ClaimTag {
             claim,
             awaited: others.winner,

@@ -44,7 +44,8 @@ pub struct WanPool {
     /// The servers of other datacenters that were read from disk at startup.
     saved_servers: Vec<KnownServer>,
     /// The datacenters whose servers have all disappeared from the WAN pool. This server lists them
-    /// in a gossip tag, to inform the servers that were down at the time.
+    /// in a gossip tag. A server that was down when a datacenter was removed learns from the tag
+    /// that it should forget that datacenter.
     removed: watch::Sender<Vec<String>>,
 }
 

@@ -21,7 +21,7 @@ use crate::entry_waits::EntryWaits;
 use crate::leaves::Leaves;
 use crate::roster::SharedRoster;
 
-/// How long the status of the servers is reused.
+/// How long the agent caches the mesh settings that it has fetched from a server (`ServerStatus`).
 const STATUS_AGE_MAX: Duration = Duration::from_secs(5);
 /// How long to wait when asking a server for its mesh settings (`ServerStatus`), if an expired
 /// answer is cached. After this time, the cached answer is used.
@@ -32,13 +32,16 @@ const STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
 pub(crate) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause after a failed read, and the interval at which tokens are polled for changes.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How often the agent asks the servers again while a proxy's ACL token lacks a permission, or may
-/// not see any instance of a service that the proxy calls.
+/// While a proxy's ACL token lacks a permission that the proxy needs, the agent polls the servers
+/// at this interval to see whether it has been granted. Polling is necessary because a change of
+/// permissions wakes no blocking query.
 pub(crate) const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
 /// How long to wait for fresh permissions before the cached ones are used instead.
 const PERMISSIONS_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The result of waiting for a change: the new answer, or `None` if the caller must read again.
+/// The result of waiting for mesh data to change. It is `Some` if a blocking query has delivered
+/// the new data. It is `None` if the wait ended without data, for example on a timer, so that the
+/// caller must fetch the data itself.
 pub(crate) type NextAnswer = Option<Arc<SharedAnswer>>;
 
 /// The handle for an agent's work in the service mesh. It is cheap to clone.
@@ -50,8 +53,9 @@ pub struct MeshControl {
     /// The services that are registered with this agent.
     pub local: Option<Local>,
     pub settings: Arc<MeshSettings>,
-    /// Returns the agent's own ACL token. If a proxy's token is revoked, the agent uses its own to
-    /// keep reading the proxy's intentions.
+    /// Returns the agent's own ACL token. The agent uses it to keep reading a proxy's intentions
+    /// after the proxy's token is revoked. The proxy may still have open connections, and must
+    /// learn if an intention denies them.
     pub own_token: Arc<dyn Fn() -> Caller + Send + Sync>,
     /// Cancelled when the agent stops.
     pub ending: CancellationToken,

@@ -14,7 +14,8 @@ use tribune_state::{Caller, Permissions, query};
 use crate::topics::service_names_change;
 use crate::{ControlError, MeshControl};
 
-/// The permissions of a client without a sidecar, and the services that it can list.
+/// What a proxyless xDS client (an application that gets its mesh configuration directly from the
+/// agent) is allowed to read: its ACL permissions, and the services that it can list.
 pub struct Readable {
     permissions: Permissions,
     /// The service names in the catalog, or `None` if the client has not asked for the list.
@@ -49,7 +50,7 @@ impl Readable {
 /// Reads the caller's permissions, and also the service names if `lists_services` is true.
 ///
 /// # Errors
-/// Fails if the caller may not read any service, or may not read any node.
+/// Fails unless the caller's token can read at least one service and at least one node.
 pub fn readable(
     control: MeshControl,
     caller: Caller,

@@ -19,9 +19,9 @@ use tribune_state::{Caller, Index};
 
 use crate::control::NextAnswer;
 
-/// The memory limit of the table of running blocking queries, through which proxies share one query
-/// for the same configuration entries. It is enough for about 10,000 services. An evicted query
-/// keeps running, but no further proxy can share it.
+/// Proxies that wait for the same configuration entries share one blocking query, which they find
+/// in the `EntryWaits` table. This is the table's memory limit, enough for about 10,000 services. A
+/// query that is evicted from the table keeps running, but no further proxy can find it.
 const WAITS_BYTES_MAX: usize = 8 << 20;
 /// The estimated memory for one blocking query in the `EntryWaits` table, not counting its ACL
 /// token and the names that it asks for.

@@ -36,7 +36,8 @@ pub enum ControlError {
 }
 
 impl ControlError {
-    /// Decodes a server's refusal of a mesh call. Servers send only the message.
+    /// Converts a server's error message for a mesh request into a `ControlError`. Servers send no
+    /// error code, so the kind of error has to be recognised from the text.
     pub(crate) fn decode(message: String) -> ControlError {
         if message.contains(OVER_LIMIT) {
             ControlError::OverLimit(message)

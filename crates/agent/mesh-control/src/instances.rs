@@ -75,9 +75,10 @@ struct Origin {
 
 /// Reads the instances of the service or prepared query that `source` names.
 ///
-/// `earlier_nodes` carries state between calls: each call stores in it the nodes of up to
-/// `LOOKUPS_MAX` instances. If the next call finds no healthy instance, it reports which of those
-/// nodes have left the cluster.
+/// `earlier_nodes` remembers between calls which nodes ran the instances, up to `LOOKUPS_MAX` of
+/// them. If no healthy instance is left, the result says which of those nodes have left the
+/// cluster. Their agents may only be restarting, so the proxy keeps using their instances for a
+/// while.
 pub(crate) async fn read(
     control: &MeshControl,
     caller: &Caller,
@@ -293,9 +294,9 @@ impl Origin {
     /// Runs the prepared query that `source` names, and returns the instances that it finds.
     ///
     /// If those instances are sidecars or gateways, a second read fetches the service behind them.
-    /// That read must go to the datacenter that answered the prepared query, which may be any
-    /// datacenter after a failover. It is made through `home` and `caller`, the handle and the ACL
-    /// token for the agent's own datacenter.
+    /// After a failover, that service is in another datacenter than the query. `home` and `caller`
+    /// are the agent's local handle and ACL token, from which the connection to that datacenter is
+    /// derived.
     async fn execute(
         &self,
         source: &Source,

@@ -30,8 +30,8 @@ use crate::{ControlError, MeshControl};
 
 /// How long a signing request is retried while the server is at its rate limit.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
-/// The capacity of the cache of leaf certificates. Eviction always leaves at least half of the
-/// capacity filled, which is still enough for all services of one machine.
+/// The maximum number of leaf certificates in the cache. When the cache is full, it evicts up to
+/// half of them at once. The remaining half is still enough for all services of one machine.
 const LEAVES_MAX: usize = 8192;
 
 /// The certificate that a service should use now, and the CA roots that it should trust.
@@ -68,8 +68,10 @@ pub(crate) struct Leaves(Mutex<Cache<LeafKey, Arc<Slot>, LEAVES_MAX>>);
 struct LeafKey {
     service: String,
     host_names: Vec<String>,
-    /// The digest of the caller's token, set only on an agent without ACLs. Such an agent cannot
-    /// tell which tokens the servers would refuse, so each token gets its own certificate.
+    /// A hash of the caller's ACL token. It is set only if ACLs are disabled in this agent's
+    /// configuration. The servers have their own configuration, and may still enforce ACLs. So each
+    /// token gets its own cache entry, and cannot obtain a certificate that was signed for another
+    /// token.
     token_digest: Option<[u8; 32]>,
 }
 
@@ -157,8 +159,9 @@ async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, 
         // After a rotation of the CA root, each agent renews its certificates at a random time
         // within `spread_ms`, so that the servers do not get all signing requests at once.
         //
-        // Use no delay if the root that signed `leaf` is not trusted any more. Also use none if the
-        // length of the delay cannot be read from the servers.
+        // If the root that signed `leaf` is not trusted any more, peers reject `leaf`, so renew it
+        // at once. The length of the delay is a setting of the servers, and defaults to 0 here if
+        // it cannot be fetched.
         let spread_ms = match control.server_status().await {
             Ok(status) if is_trusted => whole_ms(status.rotation_spread),
             _ => 0,
@@ -333,14 +336,16 @@ impl Leaf {
 }
 
 impl Slot {
-    /// Makes a certificate the service's current one, and returns it. Normally this is `new`, which
-    /// a server has just signed.
+    /// Stores the service's current certificate, and returns it. Normally this is `new`, which a
+    /// server has just signed.
     ///
     /// If this machine's clock is behind, `new` may seem not to be valid yet.
-    /// [`EarlyCertificate::choose`] then keeps it for later. In its place, it may pick a
-    /// certificate that it kept in an earlier call, and that has become valid since.
+    /// [`EarlyCertificate::choose`] then prefers a certificate from an earlier call that has become
+    /// valid since. If there is none, this method fails, and the service keeps its old certificate.
+    /// Only a service without a usable certificate gets `new` anyway.
     ///
-    /// Fails instead of storing an expired certificate, because the agent must never hand one out.
+    /// This method also fails instead of storing an expired certificate, because the agent must
+    /// never hand one out.
     fn adopt(&self, new: Arc<Leaf>) -> Result<Arc<Leaf>, WrongDate> {
         let has_certificate = self
             .leaf

@@ -10,12 +10,12 @@ pub use tribune_mesh_control_core::{Holder, OverBudget, Reservation};
 static BUDGET: LazyLock<Arc<Budget>> =
     LazyLock::new(|| Budget::new(tribune_os::machine::allowance::bytes() / 3));
 
-/// Reserves `bytes` from the memory that this process allows for its proxies and xDS clients.
-/// `holder` says what the memory is for.
+/// Reserves `bytes` from the memory that this process allows for mesh proxies and proxyless xDS
+/// clients. `holder` says what the memory is for.
 ///
 /// # Errors
-/// Fails if too little memory is left. As memory runs out, xDS clients are refused first and
-/// proxies last.
+/// Fails if too little memory is left. The threshold depends on `holder`, so that proxyless clients
+/// are refused while there is still room for proxies.
 pub fn reserve(holder: Holder, bytes: usize) -> Result<Reservation, OverBudget> {
     let mut reservation = BUDGET.reservation(holder);
     reservation.resize(bytes)?;

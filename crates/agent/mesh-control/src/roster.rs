@@ -72,8 +72,9 @@ pub(crate) struct ConnectionGuard {
 }
 
 impl SharedRoster {
-    /// Locks the list of proxies, and tells it the current offset of the wall clock. Its timeouts
-    /// use a monotonic clock, but the expiry of certificates is in wall-clock time.
+    /// Locks the list of proxies, and updates its record of how far the wall clock is ahead of the
+    /// monotonic clock. The list measures time on the monotonic clock, and needs that difference to
+    /// tell when a proxy's certificate expires.
     fn lock(&self) -> MutexGuard<'_, Roster> {
         let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
         roster.set_calendar(calendar());
@@ -109,7 +110,8 @@ impl SharedRoster {
         self.lock().faults(now_s()).remove(id)
     }
 
-    /// The ids of the proxies that are connected, have valid tokens, and do not hang.
+    /// Returns the ids of the proxies that are connected, have valid tokens, and have not stopped
+    /// sending heartbeats.
     pub fn authorized(&self) -> BTreeSet<String> {
         self.lock().authorized(now_s())
     }
@@ -162,9 +164,10 @@ impl SharedRoster {
     /// Returns how long to wait before checking all proxies again, if none of them changes in the
     /// meantime. `round_at_s` is the time of the last check.
     fn pause_after_round(&self, round_at_s: u64) -> Duration {
-        // After a proxy disconnects, its port stays reserved for a short time. After its token is
-        // refused, that error is remembered for a short time. Check more often while either is the
-        // case, so that we notice soon when the time is up.
+        // Two things expire after a short time: the reservation of a disconnected proxy's listening
+        // port, and the error that is shown for a proxy whose token was refused. They are cleared
+        // only when the background task next goes through all proxies. So use a short pause while
+        // either is pending.
         let is_timeout_pending = !self.lock().is_settled(round_at_s);
         let pause = if is_timeout_pending {
             SHORT_PAUSE
@@ -179,10 +182,12 @@ impl SharedRoster {
         pause.min(Duration::from_secs(hung_at_s.saturating_sub(round_at_s)))
     }
 
-    /// Waits until the background task should go through all proxies again. That is when `pause`
-    /// has elapsed, the list of proxies changes, or a proxy misses its deadline for acknowledging a
-    /// configuration. Deadlines up to `round_at_s`, the time of the task's previous round, are
-    /// ignored.
+    /// Waits until the background task should again report the proxies' ports and errors. That is
+    /// when `pause` has elapsed, the list of proxies changes, or a proxy misses its deadline for
+    /// acknowledging a configuration.
+    ///
+    /// `round_at_s` is the time of the previous report. Deadlines up to that time are ignored,
+    /// because that report has already covered them.
     async fn await_next_round(&self, round_at_s: u64, pause: Duration) {
         let end = Instant::now() + pause;
         while Instant::now() < end {
@@ -295,8 +300,9 @@ impl ConnectionGuard {
         Ok((admission, guard))
     }
 
-    /// Records the proxy's current registration and status, and wakes the background task if they
-    /// have changed anything.
+    /// Records the proxy's current registration and status in the agent's list of proxies. If that
+    /// changes anything, wakes the background task that saves the list and reports the proxies'
+    /// ports and errors.
     pub fn update(&self, proxy: &Registration, status: &UpdaterStatus) {
         let shared = &self.memory.roster;
         let change = shared

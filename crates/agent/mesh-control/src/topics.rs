@@ -66,8 +66,9 @@ pub(crate) async fn follow(
     Subscription { reader, topic }: Subscription,
     inputs: mpsc::Sender<Box<Input>>,
 ) {
-    // Used only when following the instances of a service: the nodes that ran those instances at
-    // the previous read.
+    // When following the instances of a service, this holds the nodes that ran them at the previous
+    // read. It lets the next read notice instances that have vanished only because their agent is
+    // restarting.
     let mut earlier_nodes = Vec::new();
     let mut last_caller = Caller::Anonymous;
     let mut next_answer = None;

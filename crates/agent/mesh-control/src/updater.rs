@@ -86,15 +86,12 @@ pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
 #[derive(Clone)]
 pub struct ProxyRequest {
     pub caller: Caller,
-    /// A function that reads the agent's current default ACL token. It is `None` unless the proxy
-    /// connected with the default token.
+    /// A function that returns the agent's current default ACL token. It is `Some` only if the
+    /// proxy connected with the default token.
     ///
-    /// If the default token is replaced, the agent stops sending configuration updates and closes
-    /// the stream, so that the proxy reconnects and uses the new token.
-    ///
-    /// Reconnecting would not help if the new token lacks `service:write` for the proxy's service.
-    /// In that case the agent keeps the stream open. It treats the proxy like one whose token was
-    /// revoked, and sends it only changes of intentions.
+    /// The agent calls it periodically to notice when the default token is replaced. If the new
+    /// token has `service:write` for the proxy's service, the agent closes the stream, so that the
+    /// proxy reconnects with that token. Otherwise, the agent treats the proxy's token as revoked.
     pub next_caller: Option<CurrentToken>,
     /// True if the proxy is reconnecting after an earlier stream.
     pub is_running: bool,
@@ -103,8 +100,11 @@ pub struct ProxyRequest {
 }
 
 /// Starts the stream of configuration updates for a proxy that is or was registered at this agent.
-/// The stream ends when the agent stops. It also ends if the proxy's token is revoked before the
-/// proxy has received any certificate.
+/// The stream ends when the agent stops.
+///
+/// If the proxy's token is revoked, the stream ends only if the proxy has never received a
+/// certificate. A proxy with a certificate may have open connections, so it keeps receiving the
+/// intentions that apply to them.
 ///
 /// # Errors
 /// Fails if there is no such proxy, or the caller lacks `service:write` for its service.
@@ -160,7 +160,8 @@ pub async fn of_described(
     // A proxy that is not registered as a service has connected to the agent, and has sent its own
     // settings in `proxy`. The agent keeps a list of proxies, and reserves the port of each entry.
     // If we stored `proxy` there unchecked, a malicious proxy could use up the agent's memory or
-    // ports. So the list gets only the short `summary` below, whose port is 0.
+    // ports. So store only the short `summary` below, and set its port to 0 so that no port is
+    // reserved.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let summary = Registration {
         id: id.clone(),
@@ -172,9 +173,10 @@ pub async fn of_described(
         exposed_checks: Vec::new(),
     };
     let (mut driver, updates) = admit(control, id, Some(summary.clone()), request).await?;
-    // `driver.updater` computes the proxy's configuration. `admit` has created it from `summary`,
-    // which lacks most of the proxy's settings. Replace it with one that is created from `proxy`,
-    // which has all of them. The agent's list of proxies keeps using `summary`.
+    // We gave `admit` only a summary of the proxy's settings, because `admit` stores them in the
+    // agent's list of proxies, where untrusted data must stay small. But `admit` has also built
+    // `driver.updater` from that summary. The updater computes the proxy's configuration and needs
+    // all settings, so rebuild it from `proxy`.
     let status = driver.updater.status().clone();
     driver.updater = ProxyUpdater::new(
         Subject::Proxy(proxy.into()),
@@ -318,21 +320,20 @@ async fn follow_registration(
 /// What to do with a proxy that connected with the agent's default ACL token. The agent checks this
 /// periodically, because the default token can be replaced while the proxy is connected.
 enum TokenCheck {
-    /// The proxy's ACL token does not need to be checked again, and the proxy keeps using it. This
-    /// is the case if the agent's default token is unchanged and the proxy still belongs to the
-    /// same service. It is also the case if the proxy is not registered with the agent.
+    /// The proxy carries on with the ACL token that it has. Either nothing has changed, or the
+    /// proxy has no registration, and so no service for which a new token could be checked.
     Unneeded,
-    /// The proxy connected with the agent's default ACL token. Since then, either the default token
-    /// was replaced, or the proxy was registered for a different service. The current default token
-    /// has `service:write` for the proxy's service. So the agent closes the proxy's connection,
-    /// which makes the proxy reconnect with the current token.
+    /// The agent's default ACL token was replaced, or the proxy was re-registered for a different
+    /// service. Either change suspends the proxy's configuration updates. The current default token
+    /// has `service:write` for the proxy's current service, so the agent closes the connection. The
+    /// proxy then reconnects, and gets updates again.
     Reconnect,
-    /// The proxy connected with the agent's default ACL token. Since then, either the default token
-    /// was replaced, or the proxy was registered for a different service. The current default token
-    /// lacks `service:write` for the proxy's service, so the proxy cannot switch to it.
+    /// The agent's current default ACL token lacks `service:write` for the proxy's service. Either
+    /// the token was replaced, or the proxy was re-registered for a service that the token does not
+    /// cover.
     ///
-    /// The proxy stays connected, but is treated as if its token had been revoked: it receives only
-    /// changes of intentions.
+    /// Reconnecting would not help, so the proxy stays connected. It receives only changes of
+    /// intentions, which it still needs for its open connections.
     Unusable,
 }
 
@@ -345,18 +346,19 @@ struct Driver {
     inputs: mpsc::Receiver<Box<Input>>,
     updates: mpsc::Sender<Box<Update>>,
     memory: Arc<UpdaterMemory>,
-    /// A function that reads the agent's current default ACL token. It is `None` unless the proxy
-    /// connected with the default token.
+    /// A function that returns the agent's current default ACL token. It is `Some` only if the
+    /// proxy connected with the default token. The driver calls it periodically, so that the proxy
+    /// can switch to the next token when an operator replaces the default.
     next_caller: Option<CurrentToken>,
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
     is_running: bool,
-    /// True if the proxy's registration has changed while it was connected, so that it belongs to a
-    /// different service. The agent must then verify that its default ACL token has `service:write`
-    /// for the new service.
+    /// True if a proxy that uses the agent's default ACL token has been re-registered for a
+    /// different service while it was connected. The token is then treated as revoked, because it
+    /// may lack `service:write` for the new service.
     ///
-    /// This flag is never reset. If the token has that permission, the proxy is made to reconnect,
-    /// and gets a new `Driver`.
+    /// This flag is never reset. If the token turns out to have that permission, the proxy is made
+    /// to reconnect, and gets a new `Driver`.
     has_other_service: bool,
     /// `Some` if the proxy is configured by its command line and is not registered as a service.
     /// This made-up, minimal `Registration` then represents the proxy in the agent's list of
@@ -485,8 +487,9 @@ impl Driver {
         })))
     }
 
-    /// Repeatedly passes an input to the updater, carries out its effects, and waits for the next
-    /// input.
+    /// Runs `self.updater`, the state machine that computes one proxy's configuration. Each
+    /// iteration passes it one input, such as changed service instances, performs the I/O that it
+    /// asks for, and waits for the next input.
     async fn run(mut self) {
         let mut token_checks = interval(RETRY_PAUSE);
         token_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -37,8 +37,10 @@ pub async fn checked_registration(
         return Ok(command);
     };
 
-    // The metadata is invalid. But Consul first reports a health check that names another node or
-    // an unknown service, so look up the services that the node has now.
+    // The service's `Meta` field is invalid, so the registration fails. The request may also
+    // contain a health check that names another node or an unknown service. Consul would return
+    // that error instead of the one about `Meta`. To return the same error as Consul, look up the
+    // node's services and validate the checks.
     let node = lookup::node(api, caller, command.node.node.clone()).await?;
     let services = node.map(|(_, services)| services).unwrap_or_default();
     let service_ids: HashSet<&ServiceId> = services.iter().map(|row| &row.id).collect();

@@ -11,7 +11,7 @@ use tribune_http_api::options::parse_u64;
 /// How long a join waits to resolve a name, and then to connect. Consul waits as long.
 const REACH_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Why an agent to join cannot be reached.
+/// Why this agent cannot reach the other agent that it was asked to join.
 #[derive(Debug, thiserror::Error)]
 pub enum ReachError {
     #[error("{}", messages::join_unresolved(name, host))]

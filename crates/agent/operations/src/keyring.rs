@@ -78,9 +78,9 @@ impl PoolOutcome {
     /// only some confirmed it. Returns `None` if no node did.
     pub fn change(&self) -> Option<String> {
         let report = self.report.as_ref().ok()?;
-        // Before a server switches to a key or removes one, it lists every node's keys. If the
-        // change would fail on any node, it changes nothing and returns that listing. So a report
-        // that contains keys means that nothing was changed.
+        // Before a server switches to a gossip key or removes one, it asks every node for its keys.
+        // If the change would fail on any node, the server changes nothing, and returns the nodes'
+        // keys in `report.keys`. So if that field is not empty, nothing was changed.
         if !report.keys.expose().is_empty() {
             return None;
         }

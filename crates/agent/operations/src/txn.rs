@@ -21,7 +21,8 @@ use crate::validation;
 /// Source: Consul's behaviour, as recorded in transcripts/txn/more.txt.
 pub const OPS_MAX: usize = 128;
 
-/// Stands for a namespace, partition or peer that is not checked for a kind of operation.
+/// Passed to `check_tenancy` in place of a namespace, partition or peer that should not be
+/// validated. That function rejects such names, but always accepts an empty one.
 const UNCHECKED: &str = "";
 
 /// Records each operation of a transaction in the request's audit line, if there is an audit log.
@@ -264,8 +265,11 @@ fn service_op(verb_text: &str, node: &str, service: NodeService) -> Result<TxnOp
 
 fn check_op(verb_text: &str, mut check: HealthCheck) -> Result<TxnOp, OpError> {
     let verb = parse_verb(verb_text, "check")?;
-    // As in Consul, a missing type is inferred for a TCP check (the Go client's
-    // `TestAPI_ClientTxn`), but not for an HTTP check (transcript txn/more).
+    // If the check has no type, infer `tcp` or `udp` from its definition. The type of an HTTP check
+    // stays empty, because Consul leaves it empty too.
+    //
+    // Source: the test `TestAPI_ClientTxn` of Consul's Go client for TCP, and Consul's responses in
+    // transcripts/txn/more.txt for HTTP.
     if check.kind.is_empty() && !check.definition.tcp.is_empty() {
         check.kind = "tcp".to_owned();
     } else if check.kind.is_empty() && !check.definition.udp.is_empty() {

@@ -68,7 +68,9 @@ pub async fn run_for_stdout(
 /// A callback that receives a program's output, one chunk at a time.
 type OutputCallback<'a> = &'a mut (dyn FnMut(&[u8]) + Send);
 
-/// Boxes the future of `start_and_wait`, so that the crates that await it do not compile it again.
+/// Calls `start_and_wait`, and returns its future as a trait object. The compiler generates the
+/// machine code of an `async fn` in each crate that awaits it. Behind a trait object, that code is
+/// generated only once, in this crate.
 fn run_piped<'a>(
     command: Command,
     input: &'a [u8],

@@ -29,8 +29,9 @@ const CHECKS_DIR: &str = "checks";
 const REPORTS_DIR: &str = "checks/state";
 /// Consul's copies of configuration entries. They are skipped, as the servers hold the originals.
 const DEFAULTS_DIR: &str = "services/configs";
-/// The entries expected at the top of the data directory. The last three contain nothing about the
-/// node, and are skipped without a warning.
+/// The files and directories that are expected at the top of a Consul agent's data directory. When
+/// Tribune imports the directory, it warns about any other entry. The last three names hold nothing
+/// worth importing, and are listed only to avoid that warning.
 const KNOWN_NAMES: [&str; 9] = [
     NODE_ID_FILE,
     SERVICES_DIR,
@@ -64,7 +65,9 @@ pub struct ConsulFiles {
 }
 
 impl ConsulFiles {
-    /// Reads the directory. Like Consul, this skips the files that the configuration disables.
+    /// Reads `dir`, the data directory of a Consul agent. Like Consul, this ignores a file if
+    /// `config` says not to use it. For example, the saved tokens are read only if token
+    /// persistence is enabled.
     pub fn read(
         dir: &Path,
         config: &RuntimeConfig,
@@ -78,9 +81,10 @@ impl ConsulFiles {
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
 
-        // Consul saves the last status of each TTL check in a file. Read those files first.
-        // `reader.faults` collects the errors of all files read so far, and the loop below
-        // downgrades all of them to warnings. Errors in any other kind of file must remain errors.
+        // Consul saves the last status of each TTL check in a file. Tribune can start without those
+        // files, so the loop below turns every error in `reader.faults` into a warning. Read the
+        // status files before all others, so that the loop does not also hide errors in essential
+        // files.
         //
         // Normally, an error message ends with advice on how to fix the file. Pass no advice here,
         // because the loop appends a sentence of its own.
@@ -277,7 +281,9 @@ impl Reader<'_> {
             .collect())
     }
 
-    /// Returns false for a directory or an unfinished file, and warns unless it is expected.
+    /// Returns true if `file` should be parsed as a saved service, check or check status. Consul's
+    /// two known subdirectories are skipped silently. Any other directory is skipped with a
+    /// warning, and so is a `.tmp` file, which Consul had not finished writing.
     fn should_decode(&mut self, file: &Path) -> bool {
         if file.ends_with(REPORTS_DIR) || file.ends_with(DEFAULTS_DIR) {
             return false;

@@ -53,12 +53,11 @@ impl Report {
     }
 }
 
-/// Copies the node id of Consul's agent into `identity`, and clears `identity.is_complete`. Neither
-/// step does any harm if the import fails afterwards.
+/// Copies the node id of Consul's agent into `identity`, clears `identity.is_complete`, and saves
+/// the identity.
 ///
-/// With `is_complete` cleared, the agent behaves as on its first start. It does not treat missing
-/// files in its data directory as lost data. It also exits with an error if all servers in its
-/// gossip pool still run Consul, because it cannot use those servers.
+/// Clearing the flag makes the agent behave as on its first start. Otherwise, it would treat the
+/// files that have not been imported yet as lost data.
 pub fn adopt_identity(
     own_dir: &Path,
     identity: &mut Identity,
@@ -125,7 +124,9 @@ pub fn convert(
         (REGISTRATIONS_FILE.to_owned(), merged.file),
         json_file(RECORD_FILE, &record)?,
     ];
-    // The heartbeat file says when the agent last ran. Estimate that from Consul's last write.
+    // Tribune's agent keeps a heartbeat file that says when it last ran, to decide after a restart
+    // whether saved check results are still valid. Consul's agent has no such file. Create one,
+    // with a time estimated from when Consul last wrote its data.
     if let Some(last_write) = snapshot.modified_unix_time {
         let now = Heartbeat {
             unix_time: unix_time(),

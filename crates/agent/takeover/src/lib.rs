@@ -186,7 +186,8 @@ fn is_in_use(address: &SocketAddr) -> bool {
     UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
 }
 
-/// Returns true if the configured data directory is Tribune's subdirectory of a Consul directory.
+/// Returns true if this agent has imported the data of a Consul agent that used to run on this
+/// machine. Each import leaves `RECORD_FILE` in Tribune's data directory.
 pub fn has_taken_over(config: &RuntimeConfig) -> bool {
     config
         .role

@@ -111,8 +111,9 @@ impl SerfSnapshot {
         self.agents.get(node).map(|agent| agent.address)
     }
 
-    /// Returns the addresses of the other agents, starting with those that joined the pool last. If
-    /// the cluster has just migrated from Consul to Tribune, Tribune's servers are among these.
+    /// Returns the addresses of the other agents, starting with those that joined the gossip pool
+    /// most recently. After a migration from Consul, Tribune's servers are among the newest
+    /// members. This order keeps their addresses if the caller shortens the list.
     pub fn others(&self, own_name: &str) -> Vec<SocketAddr> {
         let mut others: Vec<_> = self
             .agents

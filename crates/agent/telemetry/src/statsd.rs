@@ -32,8 +32,10 @@ const LINES_PER_SAMPLE_MAX: u64 = 100;
 const PRECISION: f64 = 1e6;
 
 /// Formats the metrics of one interval as statsd lines: one for each gauge, one for each counter
-/// that has increased, and up to `LINES_PER_SAMPLE_MAX` for each timing metric (sample). Each
-/// string is one line, except that a negative gauge needs two lines for statsd.
+/// that has increased, and up to `LINES_PER_SAMPLE_MAX` for each timing metric (sample).
+///
+/// Plain statsd reads a negative gauge value as a decrement. So the string for a negative gauge has
+/// two lines, the first of which sets the gauge to 0.
 pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Vec<String> {
     let mut lines = Vec::new();
     for gauge in snapshot

@@ -237,7 +237,8 @@ fn is_open(stream: &TcpStream) -> bool {
     matches!(stream.try_read(&mut [0; 64]), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
 }
 
-/// A host with a port. Its addresses are looked up for each interval, since they may change.
+/// The host and port of a metrics collector. The host name is resolved again each time metrics are
+/// sent, because its addresses may change.
 #[derive(Debug)]
 struct HostPort {
     host: String,

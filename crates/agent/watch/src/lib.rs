@@ -49,7 +49,8 @@ enum Kind {
     /// The instances of a service that have all the requested tags, with their checks.
     Service,
     Checks,
-    /// User events. After the first answer only new ones are shown.
+    /// User events. The watch's handler first receives all events that the agent knows, and after
+    /// that only new events.
     Event,
     /// A service as it is registered with the local agent.
     AgentService,

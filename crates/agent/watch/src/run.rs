@@ -171,7 +171,9 @@ impl Runner {
     /// Returns the answer, unless it equals the previous one. The body is compared as well as the
     /// index, because a change of permissions changes the rows without changing the index.
     fn changed_answer(&mut self, fetched: &Fetched) -> Result<Option<Fetched>, Error> {
-        // After a denial, the next successful answer is returned even if it is unchanged.
+        // The agent has denied the request, so the caller gets an error and may discard its data.
+        // Forget the index, so that the next successful response is passed to the caller even if
+        // the data has not changed.
         if fetched.status == 403 {
             self.index = NO_INDEX;
         }

@@ -38,7 +38,8 @@ SecretID, Config.CACert and Config.ServiceAccountJWT may be @FILE.
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The JSON objects in one list of the file.
+/// One section of the file that `acl apply` reads, such as its policies or its tokens, as a list of
+/// JSON objects.
 type Entries = Vec<Map<String, Value>>;
 
 #[derive(Default, Deserialize)]
@@ -74,7 +75,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let Err(failure) = apply(&mut requests, &lists) else {
             return Ok(());
         };
-        // While the servers restart to turn access control on, the leader may still have it off.
+        // Enabling ACLs requires a restart of each server. If this command runs during that rolling
+        // restart, the leader may still answer that ACLs are disabled. Retry after that error until
+        // the time given by `-wait` is over.
         if !is_acl_disabled(&failure) || wait.is_over() {
             return Err(failure);
         }

@@ -76,7 +76,9 @@ async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Re
     let respond = move |url: &Uri| {
         let params = query_params(url.query().unwrap_or_default());
         if params.get("state") == Some(&state) {
-            // Only the first callback is used, so it does not matter if the channel is full.
+            // The OIDC provider has redirected the browser to us with the result of the login. Only
+            // the first of these redirects is used, so it does not matter if the channel is already
+            // full.
             let _ = sender.try_send(params);
         }
         Reply::text(

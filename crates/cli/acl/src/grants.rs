@@ -67,7 +67,8 @@ struct GrantList {
     /// The flag, such as `-merge-policies`, that adds the new items to those that the token or role
     /// already has, instead of replacing them.
     merge_flag: Option<&'static str>,
-    /// The items from the flags, or an error if one of those flags is invalid.
+    /// The list's items as JSON, such as one policy for each `-policy-name` flag. This is an error
+    /// if one of the flags is invalid.
     grants: Result<Vec<Value>, Failure>,
 }
 

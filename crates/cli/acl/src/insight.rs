@@ -133,8 +133,9 @@ fn permission_params(flags: &Parsed) -> Result<Vec<(&'static str, &str)>, Failur
 }
 
 fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    // Without `-accessor-id`, the value of `-token` is the accessor, and must not be used as the
-    // token of the request.
+    // This command reports on a token, whose accessor id the user may give as either `-accessor-id`
+    // or `-token`. In the latter case, `-token` does not hold a secret as it usually does, and must
+    // not be used to authenticate the request.
     let without_token = flags.without("token");
     let (flags, accessor) = match flags.given("accessor-id") {
         Some(accessor) => (flags, accessor),
@@ -145,8 +146,8 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
     };
     let requests = Requests::new(console, flags)?;
-    // A user may pass a secret instead of an accessor by mistake. It is sent as the parameter
-    // `accessor`, which the agent keeps out of its log.
+    // Send the token's id in the query parameter `accessor`, whose value the agent never logs. That
+    // protects a user who has passed the token's secret instead of its accessor id by mistake.
     let params = [("accessor", &*requests.full_id(Noun::Token, accessor)?)];
     let answer = requests.get("usage", &params, "Error reading the used permissions")?;
     let usage: Usage = decode_response(&answer)?;

@@ -120,8 +120,9 @@ fn apply_flags(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, 
     Ok(policy)
 }
 
-/// Returns warnings about the `rules` that were loaded from `argument`, the value of `-rules`.
-/// Invalid rules get only a hint here, because it is the servers that refuse them.
+/// Returns warnings about the ACL `rules` that were loaded from `argument`, the value of `-rules`.
+/// Invalid rules do not cause an error here, because the servers will reject them. The warning for
+/// them only suggests how to fix the mistake.
 fn rule_warnings(console: &Console, argument: &str, rules: &str) -> Vec<String> {
     match tribune_config::policy::parse(rules) {
         Ok(_) if rules.trim().is_empty() && !argument.is_empty() => {

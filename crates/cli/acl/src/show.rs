@@ -164,7 +164,8 @@ fn fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
     formatted
 }
 
-/// Returns the labels of an object's simple fields, in order. A `?` marks an optional field.
+/// Returns the labels of the fields of an ACL object that are printed as `Label: value` lines, in
+/// order. If a label ends with `?`, its line is left out when the object lacks the field.
 fn labels_of(noun: Noun) -> &'static [&'static str] {
     match noun {
         Noun::Policy => &["ID", "Name", "Description", "Datacenters"],
@@ -198,7 +199,9 @@ fn labels_of(noun: Noun) -> &'static [&'static str] {
     }
 }
 
-/// Formats the field that a label of [`fields`] refers to. Returns `None` to omit the line.
+/// Formats the value for one `Label: value` line that [`fields`] prints. `label`, without its
+/// spaces and any final `?`, is the name of a JSON field in `row`. Returns `None` if the line
+/// should be left out.
 fn field_value(row: &Value, label: &str) -> Option<String> {
     let field = label.replace([' ', '?'], "");
     let value = match &row[field] {
@@ -267,7 +270,9 @@ fn expanded(token: &Value) -> String {
     )
 }
 
-/// Formats the grants of `holder`, which is the expanded token itself or one of its roles.
+/// Formats the policies, roles and identities that are attached to `holder`, each with its ACL
+/// rules. `holder` is either `token` or one of its roles. The rules come from `token`, which must
+/// have been fetched with the parameter `expanded`.
 fn grants_with_rules(token: &Value, holder: &Value) -> String {
     let mut formatted = String::new();
     for (title, field) in GRANTS {
@@ -279,8 +284,11 @@ fn grants_with_rules(token: &Value, holder: &Value) -> String {
     formatted
 }
 
-/// Formats one grant from the list `field`. Returns `None` if the expanded token does not include
-/// the policy or role behind the grant.
+/// Formats `grant`, one policy, role or identity that is attached to a token or role, together with
+/// its ACL rules. `field` names the JSON list that `grant` comes from, such as `Policies`.
+///
+/// The rules are looked up in the `ExpandedPolicies` and `ExpandedRoles` of `token`. Returns `None`
+/// if they are not there.
 fn grant_with_rules(token: &Value, field: &str, grant: &Value) -> Option<String> {
     let policies = items(&token["ExpandedPolicies"]);
     let roles = items(&token["ExpandedRoles"]);

@@ -24,6 +24,9 @@ says what is wrong with them. Exits 0 if nothing is.
     ..Command::LOCAL
 };
 
+/// Loads the given configuration files, and reports their errors and warnings. The messages follow
+/// Consul's.
+///
 /// Source: Consul's responses, as recorded in transcripts/config/validate.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let format = flags.text_or("config-format", "");

@@ -47,8 +47,8 @@ pub enum Run {
     Parent,
     /// The function receives the parsed flags and positional arguments.
     Flags(fn(&mut Console, &Parsed) -> Result<(), Failure>),
-    /// The function runs an agent. It receives the raw arguments, because the configuration crate
-    /// parses an agent's flags.
+    /// The command starts an agent. The function in this variant receives the unparsed arguments,
+    /// because the configuration crate parses an agent's flags.
     Agent(fn(&mut Console, &[String]) -> Result<(), Failure>),
 }
 

@@ -281,7 +281,7 @@ fn wait_for<T, E: Display>(
     }
 }
 
-/// Creates an async runtime, for a command that needs to print between its requests.
+/// Creates a single-threaded tokio runtime, on which a command can run async code.
 pub fn runtime() -> Result<Runtime, Failure> {
     let built = Builder::new_current_thread().enable_all().build();
     built

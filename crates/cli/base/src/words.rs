@@ -33,25 +33,32 @@ pub enum WordRule {
 }
 
 impl WordRule {
-    /// The rule for most commands that take no positional arguments, but must keep working in
-    /// existing scripts that pass some. The arguments are ignored with a warning, unless they look
-    /// like a flag or an action such as `delete`.
+    /// The way in which most commands without positional arguments treat any that they are given.
+    /// They ignore them with a warning, so that existing scripts keep working.
+    ///
+    /// An argument that looks like a flag, or like an action such as `delete`, is an error instead.
+    /// Ignoring it would make the user think that it had taken effect.
     pub const TOLERATED: WordRule = WordRule::Tolerated(HarmlessWords::AllButActions);
 }
 
-/// Says which unexpected positional arguments a command may ignore, because it still does what the
-/// user meant.
+/// Existing scripts sometimes pass positional arguments to a command that takes none. This type
+/// says which of those arguments the command ignores with a warning. Any other argument is an
+/// error, because ignoring it could make the command do something that the user did not intend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarmlessWords {
     /// The command ignores any unexpected positional argument, except for a verb that asks for an
     /// action. For example, `operator certificates renew` fails, because ignoring `renew` would
     /// mislead the user.
     AllButActions,
-    /// If one of the listed flags is given, the command refuses all unexpected positional
-    /// arguments. For example, ignoring `web` in `maint -enable web` would put the whole node into
-    /// maintenance. Without those flags, this works like `AllButActions`.
+    /// If one of the listed flags is given, any unexpected positional argument is an error. For
+    /// example, a user may type `maint -enable web` and mean `-service=web`. Ignoring `web` would
+    /// put the whole node into maintenance.
+    ///
+    /// Without those flags, the command ignores any unexpected argument except for an action verb
+    /// such as `delete`.
     NoneWithFlags(&'static [&'static str]),
-    /// Only the listed positional arguments may be ignored.
+    /// The command ignores the listed positional arguments, so that existing scripts that pass them
+    /// keep working. Any other positional argument is an error.
     Only(&'static [&'static str]),
 }
 

@@ -35,6 +35,9 @@ service then counts as critical, and clients no longer find it. Without
     ..Command::FOR_AGENT
 };
 
+/// Enables or disables maintenance mode. Without `-enable` or `-disable`, lists what is in
+/// maintenance. The messages follow Consul's.
+///
 /// Source: Consul's responses, as recorded in transcripts/cli/services.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let enable = flags.bool("enable");
@@ -57,7 +60,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let client = console.client(flags)?;
     let agent = client.agent();
-    // The client enables maintenance if it gets a reason, even an empty one, and else disables it.
+    // The two API methods below enable maintenance if `reason` is `Some`, even of an empty string.
+    // They disable it if `reason` is `None`.
     let reason = enable.then_some(reason);
     let (target, request) = match service {
         "" => ("node", agent.maintenance(reason)),

@@ -26,6 +26,9 @@ agent's own node.
     ..Command::FOR_AGENT
 };
 
+/// Prints the estimated round-trip time between two nodes. The arguments follow those of `consul
+/// rtt`.
+///
 /// Source: Consul 2.1 documentation, "Commands".
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (first, second) = match flags.words.as_slice() {

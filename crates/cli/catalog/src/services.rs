@@ -116,6 +116,9 @@ define the services, or give the id of a single service with -id.
     ..Command::FOR_AGENT
 };
 
+/// Deregisters the service that `-id` names, or the services that the given files define. The
+/// messages follow Consul's.
+///
 /// Source: Consul's responses, as recorded in transcripts/cli/services.txt.
 fn deregister(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let id = flags.given("id");

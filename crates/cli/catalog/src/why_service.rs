@@ -114,7 +114,9 @@ fn format_instances(why: &Why) -> String {
     blocks.join("\n")
 }
 
-/// Formats the block of one instance: its address, who uses it, and its checks.
+/// Formats the paragraph that `why service` prints for one service instance. It shows the
+/// instance's address, its health checks, and whether health queries, DNS and each load balancer
+/// include the instance.
 fn format_instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) -> String {
     let mut lines = vec![format!(
         "{} on {}, {}:{}",

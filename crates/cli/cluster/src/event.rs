@@ -33,6 +33,8 @@ store them.
     ..Command::FOR_SERVERS
 };
 
+/// Validates the flags, and fires the user event. The messages follow those of `consul event`.
+///
 /// Source: Consul's responses, as recorded in transcripts/cli/event.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let name = flags.text_or("name", "");

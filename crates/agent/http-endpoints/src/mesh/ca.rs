@@ -110,7 +110,9 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     let request: CaConfiguration = sent(&mut call).await?;
     options::own_datacenter(&call.params, &api.config)?;
     api.mesh().require_enabled()?;
-    // The built-in provider has no state, but reports the setting `test_state` as its state.
+    // A client may read the CA configuration and send it back, but must not change its `State`
+    // field. Consul's built-in CA fills that field with a copy of the setting `test_state`. So
+    // compare `State` with that setting to detect a change.
     let test_state = request
         .config
         .as_ref()

@@ -264,7 +264,9 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
         return Ok(reply(&api, &call, &AssignmentResult::default()));
     }
     let write = MeshCall::Write(EntryWrite::Addresses(service.clone(), addresses));
-    // The write also changes the entries of the services that lose one of these addresses.
+    // A virtual IP address belongs to only one service. If the request assigns an address that
+    // another service has, the write takes it away from that service. Collect the names of those
+    // former holders for the response.
     let mut former_holders = Vec::new();
     if let MeshOutcome::Written(keys) = api.mesh().call(&call.caller, write).await? {
         let names = keys

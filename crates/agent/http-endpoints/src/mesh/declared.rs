@@ -112,8 +112,9 @@ impl Declarations<'_> {
         let sidecars = self.sidecars(selection.as_ref());
         let gateways = self.gateways(selection.as_ref());
         for proxy in sidecars.chain(gateways) {
-            // Skip a proxy that has the same upstreams as the previous proxy of its service. That
-            // is true of most sidecars, and computing a proxy's routes is slow.
+            // Two proxies of one service that have the same upstreams call the same services, so
+            // the second would add nothing to `declared`. Computing a proxy's routes is slow, so
+            // skip a proxy if its upstreams equal those of the previous proxy of its service.
             let upstreams = proxy.proxy.upstreams.clone();
             let previous = last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams);
             let repeats_previous = previous.as_ref() == Some(&proxy.proxy.upstreams);
@@ -138,14 +139,13 @@ impl Declarations<'_> {
                 // rerouted if the proxy addresses it to that service, but a router, splitter or
                 // resolver sends it elsewhere.
                 let is_rerouted = service.is_some_and(|selected| {
-                    // Test whether the proxy addresses this call to `selected`, the service that
-                    // the API client asked about, although routing rules deliver the call
-                    // elsewhere.
+                    // The API client has asked about `selected`, a service in the local datacenter.
+                    // Test whether this proxy tries to call `selected`, but routing rules send the
+                    // call to a different service.
                     //
-                    // `selected` is a service in the local datacenter. If the call is delivered to
-                    // another datacenter, the proxy may have addressed a service of the same name
-                    // there. So in that case, also check that the proxy's upstream names the local
-                    // datacenter.
+                    // Comparing names is not enough if the call goes to another datacenter, which
+                    // may have its own service of that name. In that case, also check that the
+                    // proxy's upstream names the local datacenter.
                     let asks_here = is_local || asks_locally(&proxy, selected, self.datacenter);
                     let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
                     asks_here && asks_for_selected && !pair.leads_to(selected)
@@ -245,7 +245,8 @@ pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbo
 /// splitters or resolvers.
 struct Selection<'a> {
     service: &'a str,
-    /// The lowercase names of the service and of all services whose discovery chains may reach it.
+    /// The lowercase names under which a proxy can reach `self.service`. These are its own name,
+    /// and the name of each service whose routing rules can send calls on to it.
     entry_points: BTreeSet<String>,
 }
 

@@ -32,8 +32,9 @@ struct EntryDryRun {
     warnings: Vec<String>,
 }
 
-/// Checks the configuration entry in the request's body. A write that would fail still gets a
-/// successful response, with the reason in `Refused`.
+/// Reports whether writing the configuration entry in the request's body would succeed, without
+/// storing the entry. If the servers would reject the entry, the status is still 200, and the
+/// response's `Refused` field gives the reason.
 pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/config")?;
     options::refuse_tenancy(&call)?;

@@ -136,9 +136,11 @@ pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Reads the services that a gateway is configured for, for a UI endpoint.
 ///
-/// An empty list is reported with index 1, as Consul does in transcripts/internal/ui.txt. A
-/// blocking query gets the real index instead. Otherwise, the client would keep sending index 1,
-/// and each of its queries would return at once.
+/// If there are no services and the request is not a blocking query, the response has index 1, as
+/// in Consul. A blocking query always gets the real index. If it got index 1 too, the client would
+/// send that index again, and none of its queries would block.
+///
+/// Source: Consul's responses, as recorded in transcripts/internal/ui.txt.
 async fn read_links_for_ui(
     api: &Api,
     call: &Call,

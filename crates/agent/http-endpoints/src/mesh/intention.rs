@@ -383,8 +383,9 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             "Default behavior configured by ACLs".to_owned(),
         ),
     };
-    // The intentions were already read above, and no cache is consulted here. The lines below only
-    // record this read, in order to choose between `HIT` and `MISS` for the `X-Cache` header.
+    // Consul answers this endpoint from a cache, and sends the header `X-Cache`. Tribune reads the
+    // intentions each time, but imitates that header for compatibility. Record this request, so
+    // that the header says `MISS` the first time and `HIT` when the request is repeated.
     let revalidates = false;
     let age_s = 0;
     let cached = api

@@ -37,7 +37,8 @@ impl CatalogPart {
         };
         if let Some(wanted) = wanted {
             match api.read(query::neighbourhood(wanted), &non_blocking).await {
-                // Fall back to reading all instances.
+                // A server that runs an older version of Tribune does not know the query for a part
+                // of the catalog. Read the whole catalog below instead.
                 Err(error) if may_be_earlier_server(&error) => {}
                 answer => {
                     return Ok(CatalogPart {
@@ -84,12 +85,11 @@ impl CatalogPart {
 }
 
 /// Returns true if `error` may mean that a server runs an older version of Tribune, which does not
-/// know the query.
+/// know the query that was sent.
 ///
-/// The error `AnswerTooLong` also returns true, because an old leader can cause it. This happens
-/// when a follower forwards the query to the leader, as it does while its own disk is stalled. A
-/// leader that cannot decode the query sends no result. The follower takes a missing result to mean
-/// that it was too long to send.
+/// `error.unsupported` is set for an unknown query, and also for `AnswerTooLong`. Both count here.
+/// If a follower forwards the query to an older leader, the leader sends no result, and the
+/// follower wrongly concludes that the result was too long to send.
 fn may_be_earlier_server(error: &HttpError) -> bool {
     error.unsupported.is_some()
 }

@@ -29,8 +29,9 @@ struct ResourceWrite {
     owner: Opaque,
 }
 
-/// Reads, writes or deletes a resource. A write responds with the stored resource. With the
-/// parameter `version`, a write or a deletion happens only if the resource still has that version.
+/// Reads, writes or deletes a list of exported services, which Consul's resource API calls a
+/// resource. A write responds with the stored resource. With the parameter `version`, a write or a
+/// deletion happens only if the resource still has that version.
 pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let kind = kind::EXPORT_RESOURCE.to_owned();
     let name = call.rest_or("Missing resource name")?;

@@ -52,8 +52,8 @@ const POINT_BYTES: usize = 128;
 struct Evidence {
     calls: PairCalls,
     is_declared: bool,
-    /// True if the called service speaks plain TCP. This is computed only while the calls between
-    /// the two services are failing.
+    /// True if the called service speaks plain TCP. This is needed only to explain why calls fail,
+    /// so it is left false unless the calls between the two services are failing.
     is_tcp: bool,
 }
 
@@ -207,7 +207,8 @@ fn routed_callers(
 /// The call statistics that proxies have reported to the leader.
 struct Reported {
     list: PairList,
-    /// The time span of the call histories. `None` if a server is too old to keep histories.
+    /// The period that the call statistics in `list` cover. `None` if the server runs an older
+    /// version of Tribune, which keeps no history of calls.
     span: Option<HistorySpan>,
 }
 
@@ -277,9 +278,9 @@ fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls
     PairCalls {
         destination,
         source,
-        // These counts come from a server that runs an older version of Tribune. Those versions
-        // only count what the proxy of the called service has received, and not what the caller's
-        // proxy has sent.
+        // `is_received` means that the called service's proxy has reported these calls, and not
+        // just the caller's proxy. That is always true here: the counts come from an older version
+        // of Tribune, which counts calls only at the called service's proxy.
         is_received: true,
         was_allowed,
         minute,
@@ -379,7 +380,9 @@ fn group_by_service<'a>(
     registered
 }
 
-/// Sets `is_tcp` for each pair whose calls are failing, and whose destination speaks plain TCP.
+/// Finds the pairs of a calling and a called service whose calls are failing, and sets `is_tcp` if
+/// the called service speaks plain TCP. The flag is needed only to explain a failure, so all other
+/// pairs are skipped.
 fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
     let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {

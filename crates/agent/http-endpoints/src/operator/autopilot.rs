@@ -226,8 +226,8 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
-/// Returns the version in a server's gossip tags. If the gossip pool does not know the server,
-/// returns this agent's version.
+/// Returns the Consul version that a server announces in its gossip tags. If the gossip pool does
+/// not know the server, this agent's own Consul version serves as a guess.
 fn version(api: &Api, member: &MemberStatus) -> String {
     let members = api.membership.agents();
     let found = members

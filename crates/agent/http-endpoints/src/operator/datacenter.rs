@@ -76,7 +76,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&statuses, api.layout(&call.params)))
 }
 
-/// Tests the links between this datacenter and the one that the path names.
+/// Tests whether this datacenter can work with the datacenter named in the URL's path. The tests
+/// cover gossip, the server port, TLS, the gossip key, the choice of primary, the caller's ACL
+/// token and replication.
 pub async fn test(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = name_in_path(&api, &call)?;
     if name == api.config.node.datacenter {

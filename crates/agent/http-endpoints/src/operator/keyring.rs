@@ -173,8 +173,9 @@ async fn obstacles(
     if !cut_off.is_empty() {
         return Ok(cut_off);
     }
-    // For the local datacenter, check only that it has a leader. The server that makes the key
-    // change will itself verify the keyrings of the WAN pool and the local LAN pool.
+    // For the local datacenter, it is enough to check that it has a leader. There is no need to
+    // list its agents' gossip keys here. The local server that carries out the key change lists
+    // them itself, and changes nothing if any agent could not apply the change.
     if datacenter.is_named(&local_api.config.node.datacenter) {
         check_leader(local_api).await?;
         return Ok(Vec::new());
@@ -185,12 +186,12 @@ async fn obstacles(
         return Ok(Vec::new());
     };
     check_leader(&remote_api).await?;
-    // List the remote datacenter's gossip keys, to check that it can apply the keyring operation.
+    // List the remote datacenter's gossip keys, to check that its agents can apply the key change.
     //
-    // `ask_remote` returns `None` if that datacenter rejects the caller's ACL token. The operation
-    // may then go ahead without it. Only the keyring of its LAN pool stays unchanged. Its servers
-    // still receive the change for the WAN pool by gossip, so they can keep talking to other
-    // datacenters.
+    // `ask_remote` returns `None` if that datacenter rejects the caller's ACL token. That is no
+    // reason to cancel the key change. The datacenter's LAN pool then simply keeps its old keys.
+    // Its servers still receive the change to the WAN pool's keys by gossip, so they can keep
+    // talking to other datacenters.
     let list = KeyringRequest {
         action: KeyAction::List,
         ..request.clone()
@@ -219,8 +220,9 @@ async fn obstacles(
     })
 }
 
-/// Returns an error for each server that is running but has failed in the WAN pool. Such a server
-/// would miss the key change, and could never rejoin the pool.
+/// Returns an error message for each server that WAN gossip considers dead, although the server
+/// still answers on its RPC port. Changes of the gossip key spread by gossip, so that server would
+/// miss the change. With outdated keys, it could never rejoin the WAN pool.
 async fn cut_off_servers(
     local_api: &Api,
     datacenter: &Datacenter,

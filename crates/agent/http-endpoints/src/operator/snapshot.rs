@@ -97,7 +97,10 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut locked_keys = Vec::new();
     if let RestoreScope::Keys(prefix) = scope {
         locked_keys = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
-        // Check whether the servers would now allow a bulk write (a push) under the prefix.
+        // A real restore of these keys would be refused while a change to them is being rolled out
+        // to the nodes, so this dry run must fail then too. The same rule applies to a push (a bulk
+        // write of keys). Test the rule by asking the servers whether they would allow a push under
+        // the prefix.
         let push = query::kv_trial(DryRunRequest::Push { prefix, cas: None });
         let trial = api.cluster.read(push, Read::of(&call.caller)).await;
         if let Ok(Err(Refusal::Conflict(message))) = trial.as_deref() {

@@ -21,7 +21,9 @@ use tribune_state::{Index, Query, query};
 
 /// A datacenter that has not answered is tried again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The shortest pause between two runs of a query whose result has not changed.
+/// While a client watches a prepared query, the agent runs the query again whenever the data behind
+/// it changes. If the result turns out to be the same, the agent waits at least this long before
+/// the next run, which limits the load on the servers.
 const UNCHANGED_PAUSE: Duration = Duration::from_millis(50);
 /// A watched prepared query is run again after this time even if its data has not changed. Its
 /// result also depends on the permissions of the ACL token saved with it, and on which datacenters
@@ -91,8 +93,11 @@ async fn any_change(api: &Api, dependencies: &Dependencies, read: &Read) {
     select_all(waits).await;
 }
 
-/// Waits until the answer to `query` in a datacenter moves past `index`. If `index` is `None`, the
-/// datacenter did not answer the prepared query, and this waits until it is reachable again.
+/// Waits until data that a prepared query depends on has changed. `query` reads that data in
+/// `datacenter`, and `index` is the data's index at the last run of the prepared query.
+///
+/// `index` is `None` if `datacenter` did not answer during that run. This function then waits until
+/// the datacenter answers again.
 async fn wait_for_change(
     api: &Api,
     read: &Read,
@@ -118,8 +123,9 @@ async fn wait_for_change(
     }
 }
 
-/// Sends a query to a datacenter, and returns whether it was answered. With `wait`, it is a
-/// blocking query.
+/// Sends `query` to a datacenter, as a blocking query if `wait` is given. Returns true if an answer
+/// arrives. The answer is discarded, because the caller only needs to know when to run the prepared
+/// query again.
 async fn is_answered(
     api: &Api,
     read: &Read,
@@ -146,7 +152,9 @@ async fn is_answered(
     or_anonymous(&read.caller, ask).await.is_ok()
 }
 
-/// Hashes the result of a prepared query into the index that the client sees.
+/// Computes the index that a client uses to watch a prepared query. The result can come from
+/// different datacenters, so no single Raft index describes it. The index is therefore a hash of
+/// the result, which changes whenever the result does.
 fn index_of(execution: &Execution) -> u64 {
     let mut hasher = DefaultHasher::new();
     (&execution.service, &execution.dns_ttl).hash(&mut hasher);

@@ -22,10 +22,13 @@ use tribune_state::acl::Denial;
 use tribune_state::paged_lists::{List, ListQuery, Listed, StatusSelection};
 use tribune_state::{Caller, query};
 
-/// How long to wait for a diagnosis. This is enough for a client agent to switch away from a server
-/// that hangs, and for the next server to wait for its leader.
+/// How long to wait for a server to send its list of the datacenter's problems. This leaves a
+/// client agent enough time to give up on a server that hangs, and to ask another. That server may
+/// in turn need a moment to reach the leader.
 const SERVER_WAIT_MAX: Duration = Duration::from_secs(4);
-/// How long a client agent waits for a diagnosis while it is not connected to any server.
+/// How long a client agent waits for the list of the datacenter's problems if it has no connection
+/// to a server yet. If it cannot connect and get the list in this time, it reports that no server
+/// answers.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

@@ -36,9 +36,9 @@ pub(super) fn answer<S: Service>(
     let transfer = transfer.clone();
     answering.map(move |answer| {
         transfer.request_ends();
-        // If there is a response, `track_stream` decides whether it must still be sent after the
-        // client closes its sending side. An error (`HangUp`) needs no such step, because the
-        // connection is then closed without a response.
+        // A client may close its sending side of the connection and still read the response. If the
+        // response body is streamed, `track_stream` keeps the connection open in that case until
+        // the whole body is sent.
         answer.map(|response| response.map(|body| track_stream(body, transfer)))
     })
 }

@@ -38,8 +38,9 @@ use super::stream::{ClientStream, HEADS_BYTES_MAX, Heads};
 /// How long running requests may continue after the shutdown begins.
 pub const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The time limit for a request's headers, from their first byte. A connection that is idle for
-/// this long after a response frees its buffers, but stays open.
+/// The time limit for receiving a request's headers. hyper also runs this timer while a connection
+/// is idle between requests. If it expires then, the connection stays open, and only its buffers
+/// are freed.
 pub const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How long a connection may be idle between two requests, or before the first. Clients with a
@@ -49,7 +50,9 @@ pub const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 /// The most connections of all clients, if the limit of open files is unknown.
 pub const CONNECTIONS_MAX: usize = 16_384;
 
-/// How long the remaining bytes of a refused client are read and discarded.
+/// After refusing a connection or request, the server reads and discards the client's input for at
+/// most this long. Closing a socket with unread input resets the connection, and the client could
+/// lose the error response.
 pub const REFUSAL_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// The pause after `accept` fails, usually because no file descriptors are left.
@@ -243,7 +246,8 @@ impl<S: Service> Server<S> {
         builder.max_buf_size(header_bytes_max.saturating_add(HEADER_BYTES_FLOOR));
         let mut connection = builder.serve_connection(io, handler);
 
-        // Polling a token takes its lock, so each connection gets its own child token.
+        // Polling a `CancellationToken` locks a mutex inside it. Give each connection its own child
+        // token, so that the connections do not all contend for the lock of `self.shutdown`.
         let shutdown = self.shutdown.child_token();
         let mut stopping = false;
         let ended = loop {
@@ -258,9 +262,10 @@ impl<S: Service> Server<S> {
             }
         };
 
-        // Find out why hyper has stopped serving the connection. If no request arrives for a while,
-        // hyper ends with a timeout error, and the code below keeps the connection open. In every
-        // other case, the connection is finished.
+        // hyper has stopped serving the connection. It reports a timeout not only for slow request
+        // headers, but also for a keep-alive connection that is merely idle. So after a timeout,
+        // the code below may keep the connection open. In every other case, the connection is
+        // finished.
         let Err(error) = ended else {
             return None;
         };
@@ -275,12 +280,14 @@ impl<S: Service> Server<S> {
         // read so far, to be served with a new timeout.
         let is_idle = parts.read_buf.is_empty();
         let had_earlier_request = transfer.requests() > 0;
-        // hyper has timed out waiting for the headers of a request. Leave the connection open if no
-        // bytes of the request have arrived. Also leave it open if an earlier request came before
-        // this one, because idle time between the two has used up part of the timeout.
+        // hyper has timed out waiting for the headers of a request. Return the connection to the
+        // caller in two cases:
+        // - No bytes of the request have arrived. The connection is just idle, and the caller
+        //   applies a longer timeout to idle connections.
+        // - hyper has served an earlier request since it was handed the connection. The idle time
+        //   after that request has used up part of the timeout, so the client gets a fresh one.
         //
-        // A slow client gets only one such extension. The request count restarts at 0 with the new
-        // timeout, so a second timeout on the same headers leads to the refusal below.
+        // Otherwise, the client has had the full time to send its headers, and is refused.
         if is_idle || had_earlier_request {
             return Some((stream, lines, parts.read_buf));
         }

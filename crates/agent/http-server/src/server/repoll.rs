@@ -15,8 +15,9 @@ use std::task::{Context, Poll, Wake, Waker};
 /// A busy connection lets other tasks run after this many polls.
 pub const POLLS_MAX: usize = 3;
 
-/// A waker that wakes the task, except while the future is being polled. During a poll, it sets a
-/// flag instead.
+/// The waker that `run` passes to its future. If the future wakes itself during a poll, this waker
+/// only sets `is_woken`. `run` then sees the flag and polls again at once, which is cheaper than
+/// going through tokio's scheduler. At any other time, this waker wakes the task as usual.
 struct Wakeups {
     /// The real waker of the tokio task.
     task_waker: Waker,
@@ -38,7 +39,11 @@ impl Wake for Wakeups {
     }
 }
 
-/// Runs a future to completion. The returned future must stay in the task that first polls it.
+/// Awaits `future`, but polls it again immediately if it wakes itself during a poll. With a plain
+/// `await`, tokio would reschedule the task and needlessly wake another thread.
+///
+/// The task's waker is saved at the first poll, so the returned future must not move to another
+/// task afterwards.
 pub async fn run<F: Future + Unpin>(mut future: F) -> F::Output {
     let task_waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     let wakeups = Arc::new(Wakeups {

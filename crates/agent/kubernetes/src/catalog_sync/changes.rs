@@ -11,7 +11,8 @@ use super::wanted::DesiredCatalog;
 pub(super) struct Changes {
     /// Instances that are new or different.
     pub registrations: Vec<Change>,
-    /// Instances that this sync has registered, and that are not wanted any more.
+    /// The instances to remove from the catalog. They were registered from this Kubernetes cluster,
+    /// but no longer match any of its synced services.
     pub removals: Vec<Change>,
     /// One problem for each leftover catalog instance that this sync must not remove. These
     /// instances came from another Kubernetes cluster, or from a namespace that this sync is not

@@ -35,8 +35,9 @@ impl Instance {
         self.meta.get(NAMESPACE_KEY).map_or("", String::as_str)
     }
 
-    /// Returns the Kubernetes service that the instance comes from. The id can be split at its
-    /// dots, because neither a service name nor a namespace may contain one.
+    /// Returns the Kubernetes service that the instance comes from, by parsing the instance's id.
+    /// The id has the form `service.namespace.address-port`, and Kubernetes allows no dots in the
+    /// first two parts.
     pub fn source(&self) -> Option<ObjectName> {
         let mut parts = self.id.split('.').map(str::to_owned);
         Some(ObjectName {
@@ -45,7 +46,8 @@ impl Instance {
         })
     }
 
-    /// Returns the instance id without its port, which identifies the Kubernetes endpoint.
+    /// Returns the `service.namespace.address` part of the instance's id, without the final
+    /// `-port`. This part identifies the Kubernetes endpoint.
     pub fn endpoint_id(&self) -> Option<&str> {
         self.id.rsplit_once('-').map(|(endpoint, _port)| endpoint)
     }

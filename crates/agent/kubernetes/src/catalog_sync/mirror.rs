@@ -54,12 +54,13 @@ impl<'a, T: Object> Mirror<'a, T> {
         self.follow_from(kubernetes, Progress::Starting).await
     }
 
-    /// Keeps this in-memory copy of Kubernetes objects up to date, and never returns. Unlike
-    /// `follow`, it retries even if the API server refuses the very first request.
+    /// Keeps this in-memory copy of Kubernetes objects up to date, and never returns. It retries
+    /// after every error, even if the very first request is denied. Use it for objects that are
+    /// first needed when the catalog sync is already running, so that a missing permission does not
+    /// stop the sync.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
-        // `follow_from` gives up if the Kubernetes API server rejects a request while `progress` is
-        // still `Progress::Starting`. Passing any other initial state, here `Failing`, makes it
-        // retry instead.
+        // In the state `Progress::Starting`, `follow_from` gives up if the Kubernetes API server
+        // rejects a request. This method must never give up, so begin in a different state.
         let progress = Progress::Failing(String::new());
         self.follow_from(kubernetes, progress).await
     }

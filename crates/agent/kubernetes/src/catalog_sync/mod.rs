@@ -52,14 +52,16 @@ pub struct Options {
     /// The name of the Kubernetes cluster. It is stored in the metadata of each registered
     /// instance, so that the sync removes only its own. The default is a hash of the cluster's CA.
     pub cluster: Option<String>,
-    /// Put before a service's name in the catalog.
+    /// A prefix that is added to the name of each Kubernetes service when it is registered in the
+    /// catalog.
     pub name_prefix: String,
     /// True to add the namespace to a service's name in the catalog.
     pub adds_namespace: bool,
     pub addresses: Addresses,
 }
 
-/// Which addresses and ports the instances get.
+/// Selects the addresses and ports under which a Kubernetes service is registered in the catalog:
+/// those of its pods, or those under which it is exposed outside the Kubernetes cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
     /// The user has not chosen which addresses to register, so the addresses of the pods are used.

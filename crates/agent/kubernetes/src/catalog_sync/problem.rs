@@ -46,8 +46,8 @@ pub(super) enum ServiceError {
     ReservedName,
 }
 
-/// A warning that a service is not registered as its owner may expect. Unlike a `Problem`, it is
-/// not reported as something that the sync will retry.
+/// A warning that a Kubernetes service was handled differently than its owner may expect, for
+/// example because one of its annotations was ignored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(super) enum Remark {
     #[error("the annotation consul.hashicorp.com/{name} is not one of the sync, and is ignored")]

@@ -95,7 +95,9 @@ impl<'a> TargetSource<'a> {
         targets
     }
 
-    /// Returns true if Consul's sync would register other addresses or ports than those in `pods`.
+    /// Returns true if Consul's tool for syncing Kubernetes services would register this service
+    /// under other addresses or ports than those in `pods`. Users who switch from that tool then
+    /// get a warning.
     fn differs_from_consul(&self, pods: &[InstanceAddress<'_>]) -> bool {
         let spec = &self.service.spec;
         let is_exposed = matches!(spec.kind, ServiceType::NodePort | ServiceType::LoadBalancer);
@@ -154,7 +156,9 @@ impl<'a> TargetSource<'a> {
         targets
     }
 
-    /// Builds the target at `address`. `port_number` maps a service port to its number there.
+    /// Combines `address` with the ports under which the Kubernetes service is reachable at that
+    /// address. For each port of the service, `port_number` picks the number to use, such as its
+    /// node port.
     fn target(&self, address: &'a str, port_number: fn(&Port) -> i64) -> InstanceAddress<'a> {
         let ports = self
             .service

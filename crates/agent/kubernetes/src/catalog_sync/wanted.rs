@@ -91,7 +91,9 @@ impl<'a> DesiredCatalog<'a> {
         self.kept_namespaces.insert(namespace.to_owned());
     }
 
-    /// True if a registered instance must not be removed.
+    /// Returns true if `instance` must stay in the catalog. That is the case if it still matches a
+    /// Kubernetes endpoint. It is also the case if we cannot tell, because Kubernetes data could
+    /// not be read or the service is misconfigured.
     pub fn keeps(&self, instance: &Instance) -> bool {
         self.instances.contains_key(&instance.id)
             || self.kept_namespaces.contains(instance.namespace())

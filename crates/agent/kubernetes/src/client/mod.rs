@@ -137,12 +137,13 @@ impl Kubernetes {
         Ok(Watch(exchange))
     }
 
-    /// Logs in, and sends a request for `target`, a path with its query string. A failure
-    /// discards any cached credentials.
+    /// Obtains credentials, and sends a request for `target`, a path with its query string. If the
+    /// request fails for any reason, cached credentials are discarded, in case they were the cause.
     async fn open(&self, target: &str) -> Result<Exchange, KubernetesError> {
         let login = match self.authenticator.login(&self.cluster).await {
-            // kubectl needs no credentials for a server without TLS, which is usually
-            // `kubectl proxy`.
+            // No credentials could be obtained. An API server without TLS is usually `kubectl
+            // proxy`, which needs none. So only log a warning, and send the request without
+            // credentials.
             Err(error) if !self.cluster.uses_tls() => {
                 self.log.warn(&Warning::Anonymous(error.to_string()));
                 Login::default()

@@ -23,7 +23,8 @@ pub(super) struct Kubeconfig {
     contexts: Vec<Entry>,
     clusters: Vec<Entry>,
     users: Vec<Entry>,
-    /// The remaining keys of the file, which may cause warnings.
+    /// The top-level keys of the file that this struct has no field for. They are collected in
+    /// order to warn about unknown keys.
     #[serde(flatten)]
     other_keys: OtherKeys,
     #[serde(skip)]
@@ -82,7 +83,8 @@ impl Kubeconfig {
         let cluster = section.into_cluster(&directory, &mut warnings)?;
 
         let mut user = match load_user(self.users, &context.user, &mut warnings) {
-            // Without TLS, a user that cannot be loaded is replaced by an anonymous one.
+            // The user's credentials could not be loaded. An API server without TLS is usually
+            // `kubectl proxy`, which needs none. So only warn, and connect without credentials.
             Err(error) if !cluster.uses_tls() => {
                 warnings.push(Warning::Anonymous(error.to_string()));
                 User::default()
@@ -137,7 +139,8 @@ fn load_user(
     name: &str,
     warnings: &mut Vec<Warning>,
 ) -> Result<User, ConfigError> {
-    // A context without a user is anonymous, unless there is a user that has no name.
+    // `name` is empty if the context names no user. If the file has a user whose name is empty too,
+    // that user matches and is loaded below. Otherwise, connect without credentials.
     let has_unnamed_user = users.iter().any(|entry| entry.name.is_empty());
     if name.is_empty() && !has_unnamed_user {
         return Ok(User::default());

@@ -160,7 +160,9 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
     for parsed in Parser::new(text, Options::default()) {
         let (event, _) = parsed.map_err(syntax_error)?;
         let is_map = matches!(event, Event::MappingStart { .. });
-        // An event either completes a node, or continues the loop.
+        // Handle the YAML parser's next event. If it completes a value (a scalar, an alias, a list
+        // or a map), the `match` yields that value. All other events skip the rest of the loop
+        // body.
         let (node, anchor_id) = match event {
             Event::Scalar {
                 value,

@@ -74,10 +74,16 @@ pub struct LanPool {
     /// An in-process channel. Whenever this agent successfully joins another one, the other agent's
     /// name is sent on it.
     found: broadcast::Sender<NodeName>,
-    /// True while this server may answer the calls of Consul's agents.
+    /// True while this server may answer the RPCs of Consul's agents. It is false while those
+    /// agents should use Consul's own servers instead, for example before a migration has copied
+    /// Consul's data.
     pub(crate) answers_consul_agents: watch::Sender<bool>,
     /// True if this server's cluster has taken over from Consul's servers, and all other servers of
-    /// the cluster are alive in the gossip pool. While it is true, `retry_join` is paused.
+    /// the cluster are alive in the gossip pool.
+    ///
+    /// `retry_join` is paused while this is true, because it may still list the old Consul servers.
+    /// If they were restarted to roll the migration back, a join would pull them into the pool
+    /// before their data is restored.
     pub(crate) is_settled: watch::Sender<bool>,
     pub refused: refused_agents::RefusedAgents,
     pub served: ServedAgents,
@@ -171,8 +177,8 @@ impl LanPool {
     /// Joins the agents in `retry_join`, and those that were in the pool before a restart. The
     /// `retry_join` addresses are joined again whenever no other server answers.
     ///
-    /// Returns only on failure, when no agent has answered within `retry_max` intervals. An address
-    /// that leads to this agent itself counts as an answer.
+    /// Returns only on failure, when none of the addresses has answered within `retry_max`
+    /// intervals.
     pub fn keep_joining<'a>(
         &'a self,
         config: &'a JoinConfig,
@@ -419,8 +425,9 @@ impl LanPool {
                 .iter()
                 .find(|member| server_address(member) == server)
             {
-                // If this join fails, it is tried again after the agent's next connection to that
-                // server.
+                // Joining `member`, the server with outdated gossip tags, performs a push/pull with
+                // it. An error can be ignored. If the tags stay outdated, this agent notices that
+                // the next time it connects to the server, and tries again.
                 let _ = join_one(gossip, member.address).await;
             }
             sleep(REFRESH_PAUSE).await;

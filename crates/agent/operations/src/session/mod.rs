@@ -21,7 +21,8 @@ use tribune_state::{Caller, Outcome, Refusal, SessionId, query};
 const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 const LOCK_DELAY_DEFAULT: GoDuration = GoDuration::from_secs(15);
 
-/// Creates a session that depends on exactly the checks of the request.
+/// Creates a session that depends on the health checks in `request`. No default check, such as
+/// `serfHealth`, is added here.
 ///
 /// # Errors
 /// If the request is invalid, or the cluster refuses it.

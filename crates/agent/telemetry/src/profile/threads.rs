@@ -12,7 +12,8 @@ use tribune_os::profile::{running_ns, waiting_places};
 
 use super::{Profile, nanos};
 
-/// The number of samples in a trace, however long it is.
+/// How many times a trace measures the CPU use of the threads. The measurements are spread evenly
+/// over the duration that the client has asked for.
 const TRACE_SAMPLES: u32 = 100;
 
 /// Returns a profile of the kernel function in which each thread waits, plus the number of async
@@ -21,7 +22,8 @@ pub fn profile() -> io::Result<Profile> {
     let tasks = tokio::runtime::Handle::current()
         .metrics()
         .num_alive_tasks();
-    // A sample is a stack of names with a count. The tasks get a stack with one made-up name.
+    // A pprof profile consists of call stacks, each with a count. To include the number of tokio
+    // tasks, add a fake stack with a single frame, and use that number as its count.
     let mut samples = vec![(vec!["asynchronous tasks".into()], tasks as u64)];
     samples.extend(waiting_places()?);
     Ok(Profile {

@@ -262,8 +262,12 @@ impl Balancing {
         location
     }
 
-    /// If a balancer needs the agent's node or datacenter and that is still unknown, asks the agent
-    /// every second until it learns more. Never returns if everything that is needed is known.
+    /// Some load balancers need the name of the agent's node or datacenter. While one of those
+    /// names is unknown, this method asks the agent every second, and returns as soon as the answer
+    /// changes.
+    ///
+    /// If no name is missing, the future never completes, so that the caller's `select!` loop does
+    /// not spin.
     async fn wait_for_new_location(&self) -> Location {
         while self.lacks_node() || self.lacks_datacenter() {
             sleep(Duration::from_secs(1)).await;

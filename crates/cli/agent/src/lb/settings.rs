@@ -281,13 +281,12 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     Ok(configs)
 }
 
-/// Decides what the flag `-datacenter` applies to. If this returns true, the flag only sets the key
-/// `datacenter` in the load balancers' configuration. If it returns false, the flag applies to
-/// every request that the HTTP client sends to the agent.
+/// Returns true if the flag `-datacenter` must only select the datacenter of the services to
+/// balance. Otherwise, the flag sends all requests of the HTTP client to that datacenter.
 ///
-/// It returns true if `-config-file` is given, or if the load balancer is a `FrontDoor`, which
-/// routes to many services. A `FrontDoor` also requests certificates from the agent, and those
-/// requests must not go to another datacenter.
+/// The former is necessary for a `FrontDoor` (a load balancer that routes to many services). It
+/// also requests certificates, which must come from the local datacenter. The same applies with
+/// `-config-file`, because the file may define a `FrontDoor`.
 pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool {
     flags.text("config-file").is_some() || matches!(balancers, [BalancerConfig::FrontDoor(_)])
 }
@@ -303,12 +302,12 @@ fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerErr
         }
     }
     let config = BalancerConfig::parse(&block)?;
-    // `block` holds the load balancer's settings as JSON, and `config` is the result of parsing it.
+    // The flag `-datacenter` normally sends all requests of the HTTP client to another datacenter.
+    // Some load balancers also need the local datacenter, for certificates. For those, store the
+    // flag in the balancer's settings (`block`) instead, where it affects only the lookup of
+    // services.
     //
-    // The flag `-datacenter` normally configures the HTTP client. But with `-config-file`, or if
-    // the load balancer routes to many services, the flag belongs in `block`. We need `config` to
-    // tell these cases apart. That is why the flag is added only here, and `block` is then parsed a
-    // second time.
+    // The kind of balancer is known only after parsing, so `block` has to be parsed a second time.
     if let Some(datacenter) = flags.given("datacenter")
         && has_own_datacenter(flags, std::slice::from_ref(&config))
     {

@@ -57,7 +57,8 @@ stops early and keeps what was captured.
     ..Command::FOR_AGENT
 };
 
-/// The size limit of each target, such as the log, the metrics, or all profiles together.
+/// The size limit for each kind of data in the debug archive, such as the log, the metrics, or all
+/// profiles together.
 const FILE_BYTES_MAX: usize = 64 << 20;
 const TARGETS: [&str; 6] = ["agent", "host", "members", "metrics", "logs", "pprof"];
 const DURATION_DEFAULT: Duration = Duration::from_secs(300);

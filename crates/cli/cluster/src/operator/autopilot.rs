@@ -10,7 +10,8 @@ use tribune_client::api::visible;
 
 use crate::members::build;
 
-/// The error prefix for an optional request, whose failure is never printed.
+/// `Console::wait` requires a text to put in front of a request's error message. This empty text is
+/// passed where the command ignores the error, so that the message is never printed.
 const UNSHOWN_ERROR_PREFIX: &str = "";
 
 pub const COMMAND: Command = Command {

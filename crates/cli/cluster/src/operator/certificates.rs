@@ -29,7 +29,8 @@ the one that signs.
 };
 
 const ROUTE: &str = "/v1/operator/certificates";
-/// For a request that appends no name to its route.
+/// `raw::get` and `raw::send` take the name of an object, which they append to the URL's path. The
+/// requests in this file concern no particular object, so they pass this empty name.
 const NO_NAME: &str = "";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

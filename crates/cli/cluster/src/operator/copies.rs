@@ -72,7 +72,8 @@ const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
 /// The exit code if the command could not do its work.
 const EXIT_FAILED: u8 = 1;
-/// The exit code if the command has found rows that differ, or obstacles to a promotion.
+/// The exit code if replicated data differs between two datacenters, or if something would keep a
+/// datacenter from becoming the primary.
 const EXIT_FINDINGS: u8 = 2;
 
 fn decode<T: DeserializeOwned>(value: Value, failure: &str) -> Result<T, Failure> {
@@ -89,7 +90,9 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     settle(console, flags, keep)
 }
 
-/// Resolves the differing rows of one datacenter in favour of the side `keep`.
+/// Resolves the differences between a datacenter's replicated data and the datacenter that the data
+/// comes from. `keep` says which of the two datacenters is right. The other one takes over its
+/// version.
 fn settle(console: &mut Console, flags: &Parsed, keep: Side) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;

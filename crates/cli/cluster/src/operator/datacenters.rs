@@ -240,7 +240,9 @@ fn format_results(tests: &[LinkTest]) -> String {
         .collect()
 }
 
-/// Appends a line with the worst result among the tests of one link, and lines that explain it.
+/// Appends the status line for one aspect of the connection between two datacenters, such as gossip
+/// or TLS. `tests` holds the results of testing that aspect, and the line shows the worst of them.
+/// Further lines explain any problem.
 fn push_link_lines(lines: &mut Vec<String>, link_name: &str, tests: &[&LinkTest]) {
     // The states are ordered from best to worst: `Unused`, `Ok`, `Untested`, `Broken`.
     let worst = tests

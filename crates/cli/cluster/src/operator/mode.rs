@@ -89,13 +89,12 @@ fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
 /// While Consul takes the writes, this Tribune cluster is in the mode `withdrawn`: read-only, and
 /// hidden from Consul's agents. Those writes reach Tribune only when a backup of Consul's data is
 /// restored here. So this function requires that a backup was restored, and that the backup was not
-/// taken before the cluster withdrew. Looking for Consul's servers in the gossip pool would not be
-/// enough, because gossip forgets them at a restart.
+/// taken before the cluster withdrew.
 ///
 /// To see which came first, we compare the Raft index of the backup with the index at which the
-/// cluster withdrew. That works because indexes keep growing across a migration in either
-/// direction. It also works for a Tribune cluster that was rebuilt from scratch. Such a cluster
-/// withdraws at a very low index, so the backup's index is higher.
+/// cluster withdrew. The two are comparable, because a migration in either direction carries the
+/// index over. A cluster that was rebuilt from scratch has lost its old index, so it accepts
+/// practically any backup.
 fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     if !report.has_leader {
         return Err(Failure::text(
@@ -130,7 +129,9 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     )))
 }
 
-/// Returns the change that `-set` asks for, or `None` if the mode is only to be shown.
+/// Returns the change of the cluster's mode (serving, standby or withdrawn) that the flag `-set`
+/// asks for. Returns `None` without that flag, in which case the command only prints the current
+/// mode.
 fn requested_change(flags: &Parsed) -> Result<Option<ModeChange>, Failure> {
     let stopped = flags.list("stopped").to_vec();
     let Some(wanted) = flags.text("set") else {

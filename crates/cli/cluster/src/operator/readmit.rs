@@ -107,7 +107,9 @@ fn items_of(response: Value) -> Option<Vec<Value>> {
 
 /// Returns the accessor id of the token that was issued to `node` in `datacenter`.
 fn find_node_token(tokens: &[Value], node: &str, datacenter: Option<&str>) -> Option<String> {
-    // The accessor id is derived from the node's name, with or without that of its datacenter.
+    // The accessor id of a node's token is derived from the node's name. A secondary datacenter
+    // adds its own name, to avoid collisions with tokens from the primary. The primary and older
+    // versions of Tribune do not, so try both forms.
     let accessors = [node_accessor(node, datacenter), node_accessor(node, None)];
     accessors.into_iter().find(|accessor| {
         tokens

@@ -17,7 +17,10 @@ share.
     ..Command::LOCAL
 };
 
-/// Source: Consul's responses, as recorded in transcripts/cli/event.txt.
+/// Prints a new gossip encryption key, in the same format as `consul keygen`.
+///
+/// Source: Consul's responses, as recorded in transcripts/cli/event.txt, which also covers
+/// `keygen`.
 fn run(console: &mut Console, _: &Parsed) -> Result<(), Failure> {
     console.line(&new_key());
     Ok(())

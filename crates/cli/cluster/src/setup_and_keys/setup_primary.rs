@@ -146,8 +146,9 @@ pub(super) fn update(
         return Err(primary.refusal("belongs to another cluster: its CA differs"));
     }
     let old_token = plan.primary.as_ref().map(|old| old.replication_token);
-    // If `-primary` names this datacenter's own `setup` directory, then this datacenter has become
-    // the primary. A primary datacenter has `plan.primary` set to `None`.
+    // The flag `-primary` names the directory to which `setup` wrote the files of the primary
+    // datacenter. If those are this datacenter's own files, the user is telling us that this
+    // datacenter has become the primary. That is recorded by setting `plan.primary` to `None`.
     let new_primary = if primary.plan.datacenter == plan.datacenter {
         None
     } else {

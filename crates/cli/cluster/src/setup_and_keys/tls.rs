@@ -339,7 +339,8 @@ fn exists(file: &str) -> bool {
 }
 
 /// Converts a P-256 key from PKCS #8 to the SEC 1 format of RFC 5915, because Consul cannot sign
-/// with a key in PKCS #8. Returns `None` for a key of any other size.
+/// with a key in PKCS #8. Returns `None` if the input does not have the length of an encoded P-256
+/// key.
 fn as_sec1(pkcs8: &str) -> Option<String> {
     // The fixed DER bytes before the private key, and between the private and the public key. The
     // latter name the curve.
