@@ -18,8 +18,9 @@ pub struct AnyServer {
 }
 
 impl AnyServer {
-    /// Returns the certificate chain that the first server presented, starting with its leaf. The
-    /// chain is available even if the handshake failed afterwards.
+    /// Returns the certificate chain from the first TLS handshake that used this verifier, starting
+    /// with the server's own certificate. The chain is available even if that handshake failed
+    /// afterwards.
     #[must_use]
     pub fn first_chain(&self) -> Option<&[CertificateDer<'static>]> {
         self.first_chain.get().map(Vec::as_slice)

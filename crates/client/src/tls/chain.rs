@@ -167,9 +167,13 @@ fn is_issuer(name: &[u8], leaf: &Fields<'_>, others: &[CertificateDer<'_>]) -> b
             .any(|fields| fields.issuer().content == name)
 }
 
-/// Checks that an intermediate CA's extended key usages allow `role`, and that `leaf` meets the
-/// name constraints that webpki cannot check. Returns a copy of the CA's certificate for webpki,
-/// without those usages and constraints, and without certificate policies.
+/// Returns a copy of an intermediate CA's certificate that webpki will accept. The copy omits three
+/// things that webpki might reject:
+///
+/// - The extended key usages. This function checks that they allow `role`.
+/// - The name constraints that webpki does not support. This function checks that `leaf` meets
+///   them.
+/// - The certificate policies. They need no check, because we accept any policy.
 fn copy_intermediate<'a>(
     certificate: &'a [u8],
     leaf: &Fields<'_>,
@@ -181,8 +185,10 @@ fn copy_intermediate<'a>(
     copies.add(&fields)
 }
 
-/// Parses a certificate, and checks that its extended key usages allow `role`. The result omits
-/// those usages and the certificate policies.
+/// Parses a certificate, and checks that its extended key usages allow `role`.
+///
+/// The result is later encoded again and verified by webpki. It omits the usages and the
+/// certificate policies, because webpki rejects some valid values of both.
 fn parse_for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
     let mut fields = Fields::of(certificate)
         .ok_or(CertificateError::BadEncoding)?
@@ -252,7 +258,9 @@ struct Copies<'a> {
 }
 
 impl<'a> Copies<'a> {
-    /// Encodes `fields` as a certificate for webpki, and remembers the bytes that were signed.
+    /// Encodes `fields`, a certificate from which we have removed the parts that webpki would
+    /// reject. The issuer's signature does not match the modified bytes, so this also remembers the
+    /// original bytes, against which the signature is verified later.
     fn add(&mut self, fields: &Fields<'a>) -> Result<CertificateDer<'static>, Error> {
         let body = fields.body().ok_or(CertificateError::BadEncoding)?;
         let copy = fields.certificate().ok_or(CertificateError::BadEncoding)?;

@@ -72,7 +72,9 @@ fn names_of<'a>(leaf: &'a Fields<'_>) -> Option<Vec<Element<'a>>> {
     if !subject.content.is_empty() {
         names.push(Element {
             tag: DIRECTORY,
-            // A directory name wraps the whole encoded subject, including its tag and length.
+            // Name constraints also apply to the certificate's subject, so add the subject to
+            // `names` as a directory name. The content of a directory name is the subject's
+            // complete DER encoding, including its tag and length.
             content: subject.whole,
             ..subject
         });

@@ -8,7 +8,8 @@
 
 /// The DER tag of a `SEQUENCE`, which is a list of elements.
 pub(super) const SEQUENCE: u8 = 0x30;
-/// The greatest length that needs no marker byte.
+/// The greatest content length that DER encodes in a single byte. A greater length is preceded by a
+/// marker byte, which says how many bytes the length takes.
 const SHORT_LENGTH_MAX: u8 = 0x7f;
 /// The marker before a length that takes one byte.
 const ONE_LENGTH_BYTE: u8 = 0x81;

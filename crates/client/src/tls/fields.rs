@@ -131,7 +131,8 @@ impl<'a> Fields<'a> {
         element(SEQUENCE, &[VERSION_3, &required.concat(), &extensions])
     }
 
-    /// Encodes the whole certificate from the current fields, without signing it again.
+    /// Encodes these fields as a whole certificate. The stored signature is copied as it is, so it
+    /// is invalid if the caller has modified a signed field, for example by removing an extension.
     pub fn certificate(&self) -> Option<CertificateDer<'static>> {
         element(SEQUENCE, &[&self.body()?, &self.signature.concat()]).map(CertificateDer::from)
     }
@@ -145,8 +146,11 @@ pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
         .unwrap_or_else(|| certificate.clone())
 }
 
-/// Signs the certificate `draft` again, after replacing its issuer with the exact bytes of the
-/// subject of `ca`.
+/// Turns `draft`, a certificate with a placeholder issuer, into one that `ca` has issued and
+/// signed.
+///
+/// The issuer name is copied byte for byte from the subject of `ca`. A verifier finds the CA by
+/// comparing those two names, and might not recognize a name that is encoded differently.
 pub fn reissue(
     draft: &[u8],
     ca: &[u8],

@@ -191,8 +191,9 @@ impl Credentials {
         Option<TlsError>,
     ) {
         let provider = builder.crypto_provider().clone();
-        // For configured roots, use a verifier that also accepts self-signed servers and private
-        // CAs that webpki rejects. An empty set of roots gets no such verifier, and trusts no
+        // If the user has configured root certificates, use our own verifier. Unlike webpki, it
+        // accepts a self-signed server certificate that is itself one of those roots, and tolerates
+        // the quirks of private CAs. If the configured set is empty, we fall through and trust no
         // server.
         if let Some(configured_roots) = &self.roots
             && let Some(verifier) = named_server::verifier(configured_roots, provider)
@@ -328,11 +329,11 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 }
 
 /// Reads a certificate or key file, and removes indentation and byte-order marks. `path` may also
-/// refer to a pipe that the shell has opened for this process.
+/// name an open file descriptor, such as the `/dev/fd/63` that a shell passes for `<(command)`.
 ///
 /// # Errors
-/// The file cannot be read or is too long. Named pipes and devices are refused too, because reading
-/// them may never finish.
+/// The file cannot be read or is too long. Named pipes and devices are refused too, because they
+/// may have no writer, and reading them would then block forever.
 pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let failed = |error| TlsError::new(path, error);
     let is_allowed_special_file =

@@ -61,8 +61,10 @@ impl ServerCertVerifier for ConfiguredRootsVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // webpki cannot parse some certificates, such as those of X.509 version 1. `readable`
-        // rewrites them, which may break their signature.
+        // Try webpki's usual verification first. webpki cannot parse some certificates, such as
+        // those of X.509 version 1, so give it a copy that `readable` has rewritten. If the rewrite
+        // has broken the signature, this attempt fails, and the fallback further down decides
+        // instead.
         let rewritten = readable(certificate);
         let standard_result =
             self.standard
@@ -129,18 +131,21 @@ fn may_be_root(refusal: &CertificateError) -> bool {
             // webpki reports `Other` if, among other things, a server's certificate is marked as a
             // CA.
             | CertificateError::Other(_)
-            // An old certificate may contain no alternative names at all, and we want to accept it.
-            // A certificate with a wrong name still fails, because the caller goes on to call
-            // `verify_name_of_root`.
+            // webpki also reports a wrong name if a certificate has no subject alternative names at
+            // all, which we tolerate if the user has configured that very certificate as trusted. A
+            // certificate that lists only other names still fails, because the caller checks the
+            // names again with `verify_name_of_root`.
             | CertificateError::NotValidForNameContext { .. }
     )
 }
 
-/// Checks the name in a server's certificate that is itself one of the configured roots.
+/// Checks that the certificate `root` is valid for the name `server`. This is for a server whose
+/// own certificate the user has configured as a trusted root, so that there is no chain to verify.
 fn verify_name_of_root(root: &CertificateDer<'_>, server: &ServerName<'_>) -> Result<(), Error> {
     match verify_server_name(&ParsedCertificate::try_from(root)?, server) {
-        // An old certificate may have no alternative names to compare. It is accepted, because the
-        // user has configured this exact certificate as a root.
+        // Some certificates name their host only in the subject, and have no subject alternative
+        // names that could match `server`. Accept that here, because the user has configured this
+        // exact certificate as trusted.
         Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
             presented,
             ..

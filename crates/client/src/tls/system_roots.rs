@@ -44,8 +44,9 @@ pub(super) fn load() -> Result<RootCertStore, TlsError> {
     let is_overridden =
         env::var_os(FILE_VARIABLE).is_some() || env::var_os(DIRECTORIES_VARIABLE).is_some();
     if bundle.is_none() && !is_overridden {
-        // macOS keeps its roots in the keychain instead of a bundle. On other systems,
-        // `read_keychain` reads whatever rustls-native-certs finds in the usual places.
+        // We have found no bundle file, which is normal on macOS, where the roots are in the
+        // keychain. There is no need to test for macOS first: `read_keychain` uses
+        // rustls-native-certs, which on other systems searches the usual certificate locations.
         static KEYCHAIN: Mutex<RootCache> = Mutex::new(RootCache::EMPTY);
         let mut cache = KEYCHAIN.lock().unwrap_or_else(PoisonError::into_inner);
         let roots = cache.roots(since_boot(), read_keychain);

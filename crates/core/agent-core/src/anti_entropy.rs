@@ -53,7 +53,8 @@ pub(crate) type QueuePosition = u64;
 /// The changes that are not in the catalog yet.
 #[derive(Debug, Default)]
 pub(crate) struct AntiEntropy {
-    /// The items that wait to be written, the oldest first.
+    /// The services, checks or node that have changed locally and must be written to the catalog,
+    /// oldest change first.
     queue: SortedMap<QueuePosition, Item>,
     /// The inverse of `queue`: the position of each queued item.
     positions: SortedMap<Item, QueuePosition>,
@@ -108,7 +109,8 @@ struct Reading {
     /// True if all of the agent's registrations are compared with the catalog. False if only those
     /// that are waiting to be written are compared.
     is_full: bool,
-    /// The time after which the agent may give up on this read of the catalog.
+    /// The deadline for this read of the catalog. If the read is still unanswered when a full sync
+    /// becomes due after this time, the agent abandons it and starts a new read.
     until: Duration,
 }
 
@@ -127,8 +129,8 @@ const RETRY_LONGEST: Duration = Duration::from_secs(15);
 /// How long a conflict over the node name must last before it is reported. After a restart with a
 /// new address, the earlier process holds the name until the gossip pool notices that it is gone.
 const NAME_TAKEN_GRACE: Duration = Duration::from_secs(20);
-/// How long a read of the catalog may take. A response that arrives after this time is still used,
-/// unless a new read has begun.
+/// How long an unanswered read of the catalog can hold up the next full sync. A full sync that
+/// becomes due after this time abandons the read and starts a new one.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl AntiEntropy {
@@ -180,8 +182,9 @@ impl AntiEntropy {
     }
 }
 
-/// Schedules an immediate full sync with the catalog. The sync is postponed if a read or write of
-/// the catalog is under way.
+/// Makes a full sync due now, which compares all of the agent's services and checks with the
+/// catalog. If a read or write of the catalog is under way, the sync starts after that has
+/// finished.
 pub(crate) fn compare_soon(state: &mut State) {
     state.schedule.timers.set(Timer::FullSync, state.now);
 }
@@ -224,7 +227,10 @@ fn read_catalog(state: &mut State, is_full: bool) {
     state.effects.push(Effect::ReadCatalog);
 }
 
-/// Writes the items of the queue, unless a write is under way or the last one failed.
+/// Starts to write the queued changes of services, checks and the node to the catalog.
+///
+/// Does nothing while another read or write of the catalog is under way, or while writes are paused
+/// after a failure. The changes then stay queued for a later call.
 pub(crate) fn flush(state: &mut State) {
     let sync = &mut state.sync;
     let is_busy = sync.is_busy();
@@ -280,7 +286,9 @@ fn begin_write(state: &mut State) {
     state.effects.push(Effect::Propose(Box::new(command)));
 }
 
-/// Estimates how many bytes an item adds to a Raft log entry. The node and removals count as 0.
+/// Estimates how many bytes writing `item` to the catalog adds to a Raft log entry, so that a batch
+/// of writes stays within the size limit. The node's own row and deregistrations are small, and
+/// count as 0.
 fn bytes_in_entry(state: &State, item: &Item) -> usize {
     match item {
         Item::Service(id) => state
@@ -399,11 +407,10 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
 /// Returns true if the catalog write for `items` should also update this agent's node. A write that
 /// uses a service's token leaves the node alone, because such a token usually lacks `node:write`.
 fn writes_node(tokens: &catalog_tokens::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
-    // A catalog write of services or checks normally updates the node too, if the write is sent
-    // with the ACL token that the agent uses for its node. But if ACLs have denied an earlier write
-    // (`retries` is above 0), that token may lack `node:write`. In that case, update the node only
-    // if `items` contains `Item::Node`, so that services and checks can be written without that
-    // permission.
+    // If the write uses the same ACL token as the node, it can update the node along with the
+    // services and checks in `items`. But once ACLs have denied a write (`retries` is above 0),
+    // that token may lack `node:write`, and including the node could get the whole write denied. So
+    // in that case, include the node only if `items` asks for it.
     let uses_node_token = tokens.of_write == tokens.of_node() && tokens.retries == 0;
     uses_node_token || items.iter().any(|(_, item)| *item == Item::Node)
 }
@@ -463,9 +470,13 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         catalog_tokens::retry_denied(state, &mut differs);
     }
 
-    // Queue only what differs from the catalog, with two exceptions. Anything whose earlier write
-    // failed is written again, because that write may still be applied late. So is anything that
-    // changed locally during the read.
+    // We have just read the catalog, so queue writes only for the services and checks that differ
+    // from it. Two more groups must be written even if the catalog looks correct:
+    //
+    // - Those with an earlier failed write (`uncertain`). The servers may still apply that write,
+    //   and so put an outdated value into the catalog.
+    // - Those that changed locally while we were reading the catalog (`changed_meanwhile`). The
+    //   data that we read may be older than those changes.
     let sync = &mut state.sync;
     differs.retain(|item| is_full || sync.is_queued(item));
     differs.extend(sync.uncertain.iter().cloned());
@@ -503,10 +514,11 @@ fn queue_node_first(state: &mut State) {
     if !has_own_token {
         return;
     }
-    // The next service or check to be written to the catalog has its own ACL token, which may not
-    // be allowed to create the node. So put the node at the front of the queue of pending catalog
-    // writes. Only this function uses queue position 0. If that position is taken, the node is
-    // already at the front.
+    // The next queued service or check has its own ACL token, which may not be allowed to create
+    // the node in the catalog. So queue the node one position ahead of it.
+    //
+    // The subtraction fails if the queue starts at position 0. Only this function uses that
+    // position, so the node is then already first.
     let Some(position) = first_position.checked_sub(1) else {
         return;
     };

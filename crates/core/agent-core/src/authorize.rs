@@ -43,8 +43,9 @@ pub(crate) fn authorize(
             Ok(())
         }
         Request::RegisterCheck(definition) => {
-            // A check of the node has the empty service id, and needs write permission for the
-            // node.
+            // Registering a check needs write permission on the check's service. For a node-level
+            // check, the service id is empty, and `require_service_write` then requires write
+            // permission on the node instead.
             let service_id = definition.service_id.as_str();
             require_service_write(state, permissions, &service_id.into())?;
             let service = state.services.get(service_id);
@@ -93,9 +94,11 @@ fn require_service_write(
     }
 }
 
-/// Requires write permission on the service or node that the check `id` belongs to. `serfHealth`
-/// and the ids of maintenance checks are reserved, so they need that permission even if no such
-/// check is registered.
+/// Requires write permission on the service or node that the check `id` belongs to.
+///
+/// If no such check is registered, its id may still show the owner: `serfHealth` belongs to the
+/// node, and the id of a maintenance check names its node or service. Any other unknown id needs no
+/// permission, because there is no check to protect.
 fn require_check_write(
     state: &State,
     permissions: &Permissions,

@@ -40,8 +40,9 @@ pub(crate) struct SyncTokens {
     /// The services, checks or node whose catalog writes the servers deny for lack of ACL
     /// permissions. The catalog keeps its previous version of them.
     pub denied: SortedSet<Item>,
-    /// The subset of `denied` that the agent is retrying unchanged, to find out whether ACLs allow
-    /// the write by now.
+    /// The services, checks or node whose catalog write ACLs have denied, and that are queued again
+    /// only as a periodic retry. If such a retry is denied too, the agent does not log the denial
+    /// again.
     pub repeated: SortedSet<Item>,
     /// Catalog writes that ACLs have denied are retried in batches. This is the last service, check
     /// or node of the previous batch, and the next batch starts after it.
@@ -98,8 +99,9 @@ fn check_token(state: &State, check: &Check) -> Caller {
         return token;
     }
 
-    // A node-level check from a configuration file may fall back to `acl.tokens.agent`. An alias
-    // check that reads the health of another node from the catalog may not.
+    // A node-level check from a configuration file may fall back to `acl.tokens.agent`. The
+    // exception is an alias check of another node. It also uses its token to read that node's
+    // health from the catalog, and must not borrow the agent's own token for that.
     let tokens = &state.tokens.of_agent;
     let reads_other_node = matches!(check.plan.run, Run::Follow(..));
     if check.persisted.service.is_empty() && !reads_other_node {
@@ -188,8 +190,7 @@ const RETRY_FIRST: Duration = Duration::from_secs(1);
 /// that sync doubles with each retry, at most this many times.
 const DOUBLINGS_MAX: u32 = 16;
 /// The pause before catalog writes that ACLs have denied are retried, not counting jitter. The
-/// agent has to poll, because nothing notifies it when an ACL policy is fixed. These retries do not
-/// need a full sync.
+/// agent has to poll, because nothing notifies it when an ACL policy is fixed.
 const REPEAT_PAUSE: Duration = Duration::from_secs(4);
 const REPEAT_JITTER: Duration = Duration::from_secs(1);
 /// The maximum number of denied catalog writes to retry at a time, since each service or check
@@ -207,9 +208,9 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
         state.tokens.denied.insert(item.clone());
         schedule_repeat(state);
     }
-    // ACLs have denied the catalog write of `item`. Schedule an early full sync, which compares all
-    // services and checks with the catalog, and so retries the write. Items in the `denied` set are
-    // also retried every few seconds, but any other item depends on the full sync for its retry.
+    // ACLs have denied the catalog write of `item`. Bring forward the next full sync, which
+    // compares all of the agent's services and checks with the catalog, and so retries the write.
+    // The wait doubles with each retry.
     let doublings = state.tokens.retries.min(DOUBLINGS_MAX);
     let wait = RETRY_FIRST * 2_u32.saturating_pow(doublings);
     let is_brought_forward = full_sync_within(state, wait);
@@ -277,9 +278,11 @@ pub(crate) fn note_written(state: &mut State, item: &Item) {
     }
 }
 
-/// Schedules an early full sync with the catalog if ACLs have denied any writes. Registering a
-/// service again may give its existing checks a valid token. The registration does not write those
-/// checks to the catalog, so the sync has to.
+/// Schedules an early full sync with the catalog if ACLs have denied any writes.
+///
+/// Call this when a service is registered. A check without its own ACL token uses the token of its
+/// service, so registering the service again with a better token can fix the check's denied write.
+/// Only the service is written at that point, so the full sync has to write the check.
 pub(crate) fn retry_denied_soon(state: &mut State) {
     if !state.tokens.denied.is_empty() {
         full_sync_within(state, RETRY_FIRST);

@@ -47,7 +47,9 @@ pub(crate) fn declare(state: &mut State, declared: Declarations) -> Result<(), R
         register::put_check(state, ready, Origin::File);
     }
     remove_undeclared(state, &services, &checks);
-    // Most declarations are in the catalog already, so read it first and write only what differs.
+    // The services and checks in the configuration files rarely change between restarts or reloads,
+    // so the catalog probably has most of them already. Read the catalog first, and write only what
+    // differs.
     state.sync.reads_first = true;
     Ok(())
 }

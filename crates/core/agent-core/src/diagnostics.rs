@@ -16,7 +16,8 @@ use crate::check::plan::Run;
 use crate::state::State;
 use crate::timers::timer_queue::Timer;
 
-/// Returns diagnostics about the runs of a service's checks and of the node's checks.
+/// Describes how each check of `service` and each node-level check is running: for example, when it
+/// last ran, when it runs next, and how often its status has changed.
 pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<CheckId, WhyRuns> {
     let mut ids = state.checks.of_service(service);
     // The node's own checks are stored under the empty service id.

@@ -61,8 +61,10 @@ impl Heartbeat {
     /// Estimates when the previous agent last ran, if it left no heartbeat file. That applies to
     /// Consul's agent and to older versions of Tribune.
     ///
-    /// `last_write_unix_time` is when that agent last modified its data. If that was after the
-    /// machine booted, the agent is assumed to have run until now.
+    /// `last_write_unix_time` is when that agent last modified its data. It may have kept running
+    /// long after that, so this time is only used to detect a reboot. If the write came after the
+    /// machine booted, the agent is assumed to have run until now. Otherwise, the result indicates
+    /// a reboot.
     pub fn assumed(last_write_unix_time: Duration, now: Heartbeat) -> Heartbeat {
         let boot_unix_time = now.unix_time.saturating_sub(now.uptime);
         if last_write_unix_time >= boot_unix_time {
@@ -75,7 +77,8 @@ impl Heartbeat {
         }
     }
 
-    /// The content of the file. Its length is fixed, so that it can be overwritten in place.
+    /// Formats these clock readings as the content of the heartbeat file. The length is fixed, so
+    /// that the file can be overwritten in place.
     pub fn encode(self) -> String {
         format!(
             "{:020} {:020}\n",
@@ -102,9 +105,9 @@ impl Heartbeat {
 pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downtime) {
     match downtime {
         Downtime::Brief => return,
-        // The agent was stopped for a long time, so keep only the results of TTL checks. This also
-        // keeps an operator's instruction to move traffic away from a service (a "drain"), because
-        // that instruction is stored as a TTL check.
+        // The agent was stopped for a long time, so the saved check results are outdated. Keep only
+        // those of TTL checks, which are saved with their own expiry time and so cannot outlive
+        // their TTL.
         Downtime::Long => saved.states.retain(|_, state| is_ttl_result(state)),
         // The machine has rebooted, so no saved check result can be trusted. Keep only the special
         // checks with which an operator moves traffic away from a service ("drains"). Those are
@@ -144,12 +147,14 @@ fn is_drain(id: &CheckId) -> bool {
     id.as_str().starts_with(SERVICE_DRAIN_CHECK)
 }
 
-/// The name of the heartbeat's file in the data directory.
+/// The name of the file in the data directory to which a running agent regularly writes the current
+/// time. At its next start, the agent reads the file to find out how long it was stopped.
 pub const HEARTBEAT_FILE: &str = "heartbeat";
 
 /// How often a running agent writes the current time to its heartbeat file. The next start uses
 /// that time to compute how long the agent was stopped, and may overestimate it by this much.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The longest downtime that counts as brief. It is enough to restart or upgrade the agent.
+/// If the agent was stopped for at most this long, it restores all the check results that it had
+/// saved. The time is enough to restart or upgrade the agent.
 const BRIEF_DOWNTIME_MAX: Duration = Duration::from_secs(60);

@@ -85,7 +85,9 @@ pub enum Note {
     Released { check: CheckId },
     /// The end of the file of registrations was damaged and is ignored.
     Torn {
-        /// The number of bytes that were ignored at the end of the file.
+        /// How many bytes the agent has skipped at the end of the file in which it saves its
+        /// services and checks. They could not be parsed, which happens if a crash interrupts a
+        /// write.
         bytes: usize,
     },
     /// A check on disk is no longer valid, and is dropped.
@@ -97,9 +99,8 @@ pub enum Note {
         /// the service that the old check belonged to. It is empty if the old check belonged to the
         /// node.
         from: ServiceId,
-        /// A newly registered check has replaced an existing check with the same id. This is the id
-        /// of the service that the new check belongs to. It equals `from` if one service definition
-        /// contains two checks with the same id.
+        /// The id of the service that the new check belongs to. The field `from` holds the service
+        /// of the old check, which the new one has replaced because both have the same check id.
         by: ServiceId,
     },
     /// A check was registered again with another definition.
@@ -113,23 +114,28 @@ pub enum Note {
         check: CheckId,
         /// The interval in the check's definition.
         configured: Duration,
-        /// The minimum check interval, which the agent uses instead of the configured one.
+        /// The interval that the agent uses for this check. It is the shortest one allowed, because
+        /// the check's definition asked for an even shorter one.
         every: Duration,
     },
-    /// The `OutputMaxSize` of a check is above that of the agent.
+    /// A check's `OutputMaxSize` exceeds the agent's `check_output_max_size`, so the agent's lower
+    /// limit is used instead.
     OutputLimitLowered {
         check: CheckId,
         configured_bytes: i64,
         used_bytes: usize,
     },
-    /// The `DeregisterCriticalServiceAfter` of a check is below the minimum.
+    /// A check's `DeregisterCriticalServiceAfter` is shorter than the minimum in the agent's
+    /// settings. The minimum is used instead, so the service is deregistered later than the check
+    /// asks for.
     RemovalDelayed {
         check: CheckId,
         configured: Duration,
         used: Duration,
     },
-    /// A proxy should expose this check, but all ports for exposed checks are taken. The check
-    /// therefore probes its target directly.
+    /// This check should reach its service through the service's mesh proxy
+    /// (`proxy.expose.checks`), but all ports for that purpose are taken. The check connects to the
+    /// service directly instead.
     NotExposed { check: CheckId },
     /// A service was removed because this check was critical for longer than its definition allows.
     ServiceRemoved {

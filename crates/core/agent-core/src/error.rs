@@ -3,7 +3,7 @@
 
 use tribune_api::visible;
 
-/// Why a request failed. The HTTP API answers with the status 400, 404, 500, 503 or 403.
+/// Why a request to the agent failed. The variant determines the status code of the HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The request or the definition in it has a mistake.
@@ -12,7 +12,8 @@ pub enum RequestError {
     /// The service or check is not registered here.
     #[error("{0}")]
     NotFound(String),
-    /// The request is valid, but this agent does not allow it. Consul answers 500 here.
+    /// The request is valid, but this agent does not allow it, for example because script checks
+    /// are disabled. The HTTP status is 500, for compatibility with Consul.
     #[error("{0}")]
     Refused(String),
     #[error("agent is stopping")]

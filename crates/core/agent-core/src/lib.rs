@@ -77,7 +77,8 @@ pub use crate::registration_file::{REGISTRATIONS_FILE, Save, read_registrations}
 #[derive(Debug)]
 pub struct AgentCore {
     state: State,
-    /// The requests that have been carried out, but not answered yet.
+    /// The API requests that have been carried out, and whose replies wait until the changes have
+    /// been written to the catalog and to disk.
     waiting: SortedMap<RequestId, Waiting>,
     /// How long the agent was not running before this start.
     downtime: Downtime,
@@ -89,8 +90,9 @@ struct Waiting {
     /// The position that the request's changes have in the queue of catalog writes. The agent
     /// answers the request only after all writes up to this position have succeeded or failed.
     catalog_position: Option<anti_entropy::QueuePosition>,
-    /// The reply is held back until this many lines have been synced to the file in which the agent
-    /// saves its registrations.
+    /// The agent counts the changes that it has saved to its file of registrations since it
+    /// started. It answers the API request only once that count has reached this value, because the
+    /// request's own changes are then on disk.
     journal_lines: u64,
 }
 
@@ -146,9 +148,10 @@ impl AgentCore {
     /// removed from disk. With a fresh timestamp, the next start would take those results for
     /// recent and restore them.
     pub fn may_write_heartbeat(&self) -> bool {
-        // After a long stop or a reboot, the check results on disk are outdated. The agent's first
-        // write to disk replaces the whole file and leaves those results out. So the outdated
-        // results are gone as soon as one write has succeeded.
+        // After a long stop or a reboot, the heartbeat may be written only once the outdated check
+        // results are gone from disk. The agent's first save replaces the whole file of
+        // registrations and leaves those results out, so it is enough to check that one save has
+        // succeeded.
         let is_rewritten = self.state.journal.saved > 0;
         self.downtime == Downtime::Brief || is_rewritten
     }
@@ -197,9 +200,6 @@ impl AgentCore {
     /// True if the catalog write under way only retries items that were denied before, so that
     /// another denial need not be reported.
     pub fn is_repeating_denied(&self) -> bool {
-        // When ACLs deny a catalog write, the agent retries it later. `tokens.repeated` holds the
-        // items that are being retried. An item is a service, a check, or the agent's own node
-        // entry.
         self.state
             .sync
             .items_under_way()
@@ -241,7 +241,8 @@ impl AgentCore {
         registration_journal::unsaved(&self.state)
     }
 
-    /// Returns diagnostics about the runs of a service's checks and of the node's checks.
+    /// Describes how each check of `service` and each node-level check is running: for example,
+    /// when it last ran, when it runs next, and how often its status has changed.
     pub fn runs(&self, now: Duration, service: &ServiceId) -> BTreeMap<CheckId, WhyRuns> {
         diagnostics::of(&self.state, now.max(self.state.now), service)
     }
@@ -265,10 +266,10 @@ impl AgentCore {
             Input::Tick | Input::Suspended(_) => {}
             Input::Request(id, request) => {
                 self.on_request(id, *request);
-                // `authorize` has stored the client's permissions in `of_request`, so that the
-                // agent can use the client's token to deregister things from the catalog. Reset the
-                // field, so that later deregistrations do not use that token. `Permissions::All`
-                // means "no token" here, and grants nothing.
+                // `authorize` has stored the client's permissions in `of_request`. They include the
+                // client's ACL token, which the agent may use to deregister things from the
+                // catalog. Reset the field, so that later deregistrations do not use that token.
+                // `Permissions::All` serves as the empty value, because it contains no token.
                 self.state.tokens.of_request = Permissions::All;
             }
             Input::Probed(result) => run::on_result(&mut self.state, *result),
@@ -276,12 +277,13 @@ impl AgentCore {
             Input::Proposed(result) => self.on_proposed(result),
             Input::Catalog(snapshot) => {
                 anti_entropy::on_catalog(&mut self.state, &snapshot);
-                // `anti_entropy::on_catalog` pauses our catalog writes if it finds that another
-                // agent has our node name. The reply to an API request normally waits for the
-                // request's catalog write, so stop that waiting during a pause.
+                // The call above pauses our catalog writes if another agent has our node name.
+                // Replies to API requests normally wait for their catalog write, so release them
+                // during a pause.
                 //
-                // If writes are not paused, and this agent has just replaced a Consul agent, our
-                // health checks take over the statuses that the Consul agent left in the catalog.
+                // If we have just replaced a Consul agent, our checks take over their last statuses
+                // from `snapshot`. Skip that during a pause, because `snapshot` may then show the
+                // other agent's checks.
                 let are_writes_paused = self.state.sync.is_held;
                 if are_writes_paused {
                     self.stop_waiting_for_catalog();
@@ -301,10 +303,8 @@ impl AgentCore {
             self.on_timer(at, timer);
         }
 
-        // The order of the following calls matters. The two `flush` calls write to the catalog and
-        // to disk, so they come last and include what the other calls have changed. For example, an
-        // agent that has replaced a Consul agent delays its catalog writes until its checks have
-        // run, and `count_results` ends that delay.
+        // The two `flush` calls write to the catalog and to disk. They must come last, so that they
+        // include the changes that the calls before them make.
         listeners::assign_listeners(&mut self.state);
         run::start_waiting(&mut self.state);
         run::watch_for_suspend(&mut self.state);
@@ -315,7 +315,8 @@ impl AgentCore {
         self.take_effects()
     }
 
-    /// Carries out a request. A refusal is answered at once, a success when the change is in the
+    /// Carries out a request to the agent, such as the registration of a service. If the request
+    /// fails, the reply is sent at once. If it succeeds, the reply waits until the change is in the
     /// catalog and on disk.
     fn on_request(&mut self, id: RequestId, request: Request) {
         let state = &mut self.state;
@@ -402,7 +403,9 @@ impl AgentCore {
             Timer::Ttl(check) => ttl::on_expired(state, &check),
             Timer::Remove(check) => run::on_removal_due(state, &check),
             Timer::Output(check) => state.check_changed(&check),
-            // A flapping check may have been stable for long enough to report its real status.
+            // While a check is flapping, its reported status cannot improve. This timer fires when
+            // the check may have been stable for long enough to lift that restriction. BGP flap
+            // damping calls this "reuse".
             Timer::Reuse(check) => run::on_reuse(state, &check),
             Timer::Follow(check) => remote_alias::on_due(state, &check),
             Timer::SuspendCheck => {}
@@ -422,8 +425,9 @@ impl AgentCore {
         }
     }
 
-    /// Lets all pending requests be answered although their changes have not reached the catalog.
-    /// Otherwise, after a failure, their clients would have to wait for the next attempt to write.
+    /// The reply to an API request normally waits until the request's change has been written to
+    /// the catalog. This function ends that wait for all pending requests. Call it when the catalog
+    /// cannot be written, so that clients do not have to wait for the agent's retries.
     fn stop_waiting_for_catalog(&mut self) {
         for waiting in self.waiting.values_mut() {
             waiting.catalog_position = None;

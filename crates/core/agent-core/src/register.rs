@@ -199,7 +199,11 @@ fn ready_check_in_service(
     })
 }
 
-/// Works out what a check runs and how often, within the limits of this agent's settings.
+/// Validates a check's definition, and works out what the check runs and how often.
+///
+/// This also applies the agent's settings. A script check is refused if scripts are disabled. An
+/// output size or a deregistration delay outside the agent's limits is changed to the nearest
+/// allowed value.
 pub(crate) fn plan_in(
     state: &State,
     check: &CheckDefinition,
@@ -251,10 +255,9 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     }
     // Save the service to disk, unless it is already saved there.
     //
-    // Even a service from a configuration file is saved. With `enable_tag_override`, others can
-    // change the service's tags in the catalog, and the agent adopts those tags. They are not in
-    // the configuration file, so a restart would lose them. The saved definition also lets the
-    // agent detect whether the operator has edited the tags in the configuration file.
+    // Services from configuration files are saved too. With `enable_tag_override`, the agent adopts
+    // tags that others have set in the catalog. Those tags are not in the configuration file, so a
+    // restart would otherwise lose them.
     let is_already_saved = match origin {
         Origin::Request => false,
         Origin::File => old.is_some_and(|old| old.persisted == service.persisted),
@@ -463,7 +466,8 @@ fn initial_status(definition: &CheckDefinition) -> CheckStatus {
     }
 }
 
-/// Notes for the log which fields of a check's definition have changed, if any.
+/// Called when a check is registered again. If the `new` definition differs from the `old` one,
+/// emits a log message that names the changed fields.
 fn note_redefined(
     effects: &mut Effects,
     id: &CheckId,
@@ -523,7 +527,8 @@ pub(crate) fn check(state: &mut State, check: CheckRegistration) -> Result<(), R
     Ok(())
 }
 
-/// Validates a check. `registered` is its service, if that exists. Changes nothing.
+/// Validates a check without changing any state, and returns it in a form that `put_check` can
+/// register. `registered` is the service that the check belongs to, if the agent has that service.
 pub(crate) fn ready_check(
     state: &State,
     check: CheckRegistration,
@@ -555,8 +560,9 @@ pub(crate) fn ready_check(
     let is_service_unknown = !service.is_empty() && registered.is_none();
     let plan = match plan_in(state, &definition, scope, origin) {
         // If the check's service is unknown, report that, even if the check would also be refused
-        // because scripts are disabled. Consul tests in the same order. Source: recording
-        // random/agent6.
+        // because scripts are disabled. Consul tests in the same order.
+        //
+        // Source: Consul's behaviour, as recorded in transcripts/random/agent6.txt.
         Ok(_) | Err(RequestError::Refused(_)) if is_service_unknown => {
             let text = messages::check_service_unknown(service.as_str());
             return Err(RequestError::NotFound(text));

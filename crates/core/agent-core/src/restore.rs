@@ -65,15 +65,16 @@ pub(crate) fn restore(
 
 fn restore_service(state: &mut State, persisted: PersistedService) {
     let mut service = Service::new(persisted, &state.settings);
-    // `has_new_tags` would make the agent overwrite the service's tags in the catalog, even with
-    // `enable_tag_override`. A mere restart must not cause that, so clear the flag. If the tags in
-    // a configuration file have changed, `declare` later replaces this service with one that has
-    // the flag set.
+    // `Service::new` sets `has_new_tags`, because a new registration must overwrite the service's
+    // tags in the catalog, even with `enable_tag_override`. This service is only being loaded from
+    // disk after a restart, which must leave the tags in the catalog alone.
     service.has_new_tags = false;
     register::put_service(state, service, Origin::Disk);
 }
 
-/// Restores a check, unless it is no longer valid.
+/// Registers a check that the agent saved to disk before it restarted. The check is dropped if its
+/// service is gone, or if the agent's settings refuse it, for example because script checks have
+/// been disabled.
 fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
     if state.checks.get(&id).is_some_and(|check| check.is_declared) {
         // The check that was saved on disk has the same id as a check in a configuration file. The
@@ -85,8 +86,10 @@ fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
     }
     let service = state.services.get(&persisted.service);
     if service.is_none() && !persisted.service.is_empty() {
-        // The check's service is no longer declared, or a power cut interrupted its removal. Drop
-        // the saved state too, or a later check with this id would begin with it.
+        // Do not restore this check, because its service is gone. Either the service was removed
+        // from the configuration files, or a power cut interrupted the service's deregistration.
+        // Also drop the check's saved status, or a later check with the same id would start with
+        // that status.
         state.journal.restored.remove(&id);
         return;
     }

@@ -49,10 +49,12 @@ pub struct Settings {
     pub seed: [u8; 32],
 }
 
-/// Lower bounds on the times that checks wait. Both are zero by default.
+/// Minimum delays that the agent applies to all health checks: one before a check's first run, and
+/// one before a critical check deregisters its service. Each is zero by default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckDelays {
-    /// The time before the first run of a check, unless its interval is shorter.
+    /// The minimum time from a check's registration to its first run. If the check's interval is
+    /// shorter than this, the interval is the minimum instead.
     pub first_run: Duration,
     /// The time for which a check must be critical before its service is removed.
     pub removal: Duration,
@@ -77,10 +79,17 @@ pub struct ProxyPorts {
     pub expose: RangeInclusive<u16>,
 }
 
+/// The default limit on the size of a health check's output.
+///
 /// Source: Consul 2.1 documentation, `check_output_max_size`.
 pub const CHECK_OUTPUT_BYTES_MAX: usize = 4096;
+/// The default delay before a check's changed output is written to the catalog, if the check's
+/// status has stayed the same.
+///
 /// Source: Consul 2.1 documentation, `check_update_interval`.
 pub const CHECK_UPDATE_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// The default interval at which the agent compares its services and checks with the catalog.
+///
 /// Source: Consul 2.1 documentation, "Anti-entropy".
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// Source: Consul 2.1 documentation, "Services configuration reference".

@@ -37,7 +37,7 @@ pub(crate) struct State {
     pub tokens: SyncTokens,
     /// The changes that are not on disk yet.
     pub journal: Journal,
-    /// What the service mesh knows about running proxies.
+    /// The ports on which running mesh proxies listen, and the faults in their configuration.
     pub proxies: ProxyFacts,
     /// The I/O that has been requested while handling the current input, such as running a check or
     /// writing to the catalog. The caller of `AgentCore::step` performs it afterwards.
@@ -83,7 +83,9 @@ impl State {
     /// the catalog.
     pub fn check_changed(&mut self, id: &CheckId) {
         self.publish_check(id);
-        // The check is written whole, so a deferred write of its output is no longer needed.
+        // If only the check's output had changed earlier, this timer would write it to the catalog
+        // after a delay. Cancel the timer, because we are about to queue a write of the whole
+        // check, including its output.
         self.schedule.timers.remove(&Timer::Output(id.clone()));
         self.sync.touch(Item::Check(id.clone()));
     }

@@ -45,7 +45,9 @@ pub struct ServerContext<'a> {
     /// The time since the server started.
     pub now: Duration,
     pub wall_ms: u64,
-    /// A random number, which is drawn anew for each `ServerContext`.
+    /// A random number, which is drawn anew for each `ServerContext`. Code that needs a unique id,
+    /// such as for a batch of replicated changes, uses this number and so stays deterministic in
+    /// tests.
     pub random: u64,
 }
 
@@ -83,8 +85,9 @@ impl<'a> ServerContext<'a> {
     /// Returns the ACL token with which this datacenter replicates from others, or the anonymous
     /// caller if there is none.
     ///
-    /// A former primary datacenter usually has no replication token configured. It then borrows the
-    /// new primary's replication token, which is recorded with the promotion.
+    /// A former primary usually has no replication token configured, because it never needed one.
+    /// So a datacenter that is promoted to primary names a token in its announcement (`Claim`),
+    /// which is used if none is configured.
     pub fn token(self) -> Caller {
         let fallback = self.token_from_claim().unwrap_or_default();
         self.settings.replication_token.or(&fallback)
@@ -108,8 +111,11 @@ impl<'a> ServerContext<'a> {
         }
     }
 
-    /// Returns true if token replication is off, or if it was turned on and this datacenter has not
-    /// yet copied the remaining tokens.
+    /// Returns true if this datacenter may lack some of the primary's global ACL tokens.
+    ///
+    /// With token replication off, it stores only the tokens that clients have used here. After
+    /// token replication is turned on, tokens are still missing until it has fetched all of them
+    /// once.
     pub(crate) fn has_only_some_tokens(self) -> bool {
         if self.lacks_tokens() {
             return true;
@@ -125,11 +131,12 @@ impl<'a> ServerContext<'a> {
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
-        // `primary_datacenter` is ignored if an operator set it to this datacenter's name, but the
-        // edit did not make this datacenter the primary. Only an edit made after the latest
-        // `operator promote` counts. `term` is the number of promotions so far, and `configured_in`
-        // is the number at the time of the edit. If they are equal, no promotion has happened since
-        // the edit.
+        // Detect a `primary_datacenter` setting that names this datacenter, but was outdated when
+        // the servers loaded it, because another datacenter had been promoted in the meantime.
+        //
+        // Warn only if the setting was loaded after the latest promotion, because it is normal for
+        // a promotion to override an older setting. That is so if the number of promotions when it
+        // was loaded (`configured_in`) equals the current number (`term`).
         let is_ignored = ownership.configured == name
             && ownership.configured_in == self.claim()?.term
             && !ownership.is_taking_over
@@ -185,11 +192,12 @@ impl<'a> ServerContext<'a> {
     }
 
     /// Returns the record in the Raft state that says which datacenter is the primary. If there is
-    /// none yet, returns a default record that names this datacenter.
+    /// none yet, returns a default record that names this datacenter, even on a secondary. To find
+    /// out which datacenter is the primary, call `primary` instead.
     ///
-    /// The default deliberately ignores the `primary_datacenter` setting. If that setting names
-    /// another datacenter, `OwnershipReconciler` notices that it differs from the default, and
-    /// writes the first real record.
+    /// `OwnershipReconciler` writes a record only when the `primary_datacenter` setting differs
+    /// from the result of this function. If the default followed that setting, a secondary would
+    /// never write its first record.
     pub fn ownership(self) -> Ownership {
         self.view
             .copies()
@@ -237,10 +245,12 @@ impl<'a> ServerContext<'a> {
             for scope in self.owned_scopes() {
                 let is_access = scope == CopyScope::Access;
                 // A secondary that was never set up to replicate ACLs keeps its own ACL data, but a
-                // former primary must replicate. `has_own_tokens` already checks for a former
-                // primary, but it reads the Raft state. That state does not show it yet if we are
-                // stepping down with this very command, so also check `was_primary` from the
-                // `ownership` argument.
+                // former primary must replicate the new primary's.
+                //
+                // `has_own_tokens` recognizes a former primary only from the Raft state. The update
+                // that we are building may be the one that demotes this datacenter, and the Raft
+                // state then still shows it as the primary. So also check `was_primary`, which
+                // comes from the new record.
                 let keeps_own_acl_data = is_access && !was_primary && self.has_own_tokens();
                 if !keeps_own_acl_data {
                     streams.insert(scope, stream(primary, is_access && lacks_tokens));
@@ -248,9 +258,9 @@ impl<'a> ServerContext<'a> {
             }
         }
         OwnershipUpdate {
-            // This is the index at which the replication setup last changed. If the setup changes
-            // again before our command is applied, the state machine ignores our command as
-            // outdated.
+            // This update was computed from the stored record of the primary and of the data to
+            // replicate. Pass the index at which that record last changed. If it changes again
+            // before this update is applied, the state machine ignores the update as outdated.
             checked_at: self.view.copies().reconciled_at(),
             ownership,
             streams,

@@ -121,13 +121,12 @@ fn pending_revocations<'a>(
 }
 
 /// Returns true if this datacenter is a former primary, and the new primary may have been promoted
-/// before this datacenter was upgraded from an older version of Tribune.
+/// while this datacenter still ran an older version of Tribune.
 ///
-/// Datacenters recognize each other by comparing their histories of replicated writes. Older
-/// versions keep no history, so after such a promotion we mistake the new primary for an unrelated
-/// cluster. To tell the two cases apart, this function checks that both datacenters have the same
-/// anonymous ACL token. An unrelated cluster would have created its own, with a different creation
-/// time.
+/// Datacenters recognize each other by their histories of replicated writes, which older versions
+/// do not keep. After such a promotion, the new primary therefore looks like an unrelated cluster.
+/// This function rules out a really unrelated cluster by comparing the anonymous ACL tokens. The
+/// new primary has replicated ours, whereas an unrelated cluster would have created its own.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     let is_foreign = copies
@@ -140,10 +139,12 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     // When another datacenter becomes the primary, it takes over the ACL objects and configuration
     // entries. KV replication does not depend on which datacenter is the primary.
     let moves_with_primary = !matches!(scope, CopyScope::Keys(_));
-    // Each datacenter keeps a history of the writes that it has made or replicated. The datacenter
-    // that we replicate from appears to be an unrelated cluster if two things hold. Its history has
-    // no write in common with ours (`is_foreign`), and we have never stored another datacenter's
-    // history for this data (`has_learned` is false).
+    // Datacenters recognize each other by their histories of writes. The new primary looks like an
+    // unrelated cluster if its history has no write in common with ours (`is_foreign`).
+    //
+    // That can be blamed on an older version of Tribune, which kept no history, only if we have
+    // never replicated this data with a version that keeps one. `has_learned` is false in that
+    // case.
     let looks_unrelated = is_foreign && !copies.has_learned(scope);
     let has_same_anonymous_token = || {
         let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
@@ -218,10 +219,12 @@ pub fn list(
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
             // The token `id` was revoked in this datacenter, and the primary has yet to delete it.
-            // That needs no action from the operator, so clients subtract such tokens in
-            // `differences.rows` from the total count of differing rows. But `add` increases the
-            // total even if it cannot put the token into `differences.rows`. So call `add` only if
-            // the token can be listed, or clients would count it as needing action.
+            // That needs no action from the operator, so the CLI subtracts the tokens of this kind
+            // in `differences.rows` from the total count of differences.
+            //
+            // `add` always increases the total, but leaves the token out of `rows` if the list is
+            // full or the caller may not read the token. The CLI would then count the token as
+            // needing action, so skip `add` in those cases.
             if is_wanted(id) && can_list(&differences, permissions, id) {
                 let sides = Sides {
                     id,
@@ -292,8 +295,9 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
     let stored = view.copied_row(id);
     let saved = conflict.other.as_ref();
-    // Prefer the name that the row had in this datacenter, even if replication has since
-    // overwritten the row.
+    // An ACL object may have a different name in each of the two datacenters. Show the operator the
+    // name that it was given in this datacenter. If replication has overwritten our version
+    // (`Replaced`), that version is the one saved in the conflict record.
     let preferred = if conflict.kind == ConflictKind::Replaced {
         saved.or(stored.as_ref())
     } else {

@@ -26,12 +26,11 @@ use crate::status::{allows, allows_in};
 use crate::{EarlierRows, FederationStatus, ServerContext, logins, rolling_upgrade};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Normally, the Raft leader replicates changes from another datacenter, and the Raft followers
-/// only monitor its progress. If a follower sees that changes are pending, and the leader stores
-/// none for this long, the follower fetches the changes itself and submits them as Raft writes.
+/// How long a Raft follower waits for its leader to store pending changes from another datacenter.
 ///
-/// A follower cannot step in if the Raft state has no record of this replication yet, or if either
-/// datacenter runs an older version of Tribune. It then reports `CopyError::LeaderIdle` instead.
+/// Normally only the leader replicates those changes, and the followers monitor its progress. If
+/// the leader stores nothing for this long, a follower considers it stuck. The follower then tries
+/// to fetch and submit the changes itself, and reports `CopyError::LeaderIdle` if it cannot.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Why replication from another datacenter (the source) is failing.
@@ -150,8 +149,9 @@ pub enum FollowStep {
     AskStatus,
     /// Write the commands in this datacenter, in order, and stop at the first one that fails.
     Store(Vec<Command>),
-    /// Send these token deletions to the primary datacenter, all at once and with the replication
-    /// token. Wait at most [`logins::REVOCATION_WAIT_MAX`] for their outcomes.
+    /// Ask the primary datacenter to delete global tokens that were revoked in this datacenter, so
+    /// that they stop working everywhere. Send all of these commands at once, using the replication
+    /// token, and wait at most [`logins::REVOCATION_WAIT_MAX`] for their outcomes.
     Revoke(Vec<Command>),
     Pause(Duration),
 }
@@ -171,8 +171,10 @@ enum RevocationTurn {
 }
 
 impl RevocationTurn {
-    /// Returns the phase that follows the one whose result is `input`. The order is `Send`, `Read`,
-    /// `Pause`, and then `Send` again.
+    /// Returns what to do next while this datacenter waits for the primary to delete revoked
+    /// tokens. It repeats three phases: send the deletions to the primary (`Send`), fetch the
+    /// primary's changes (`Read`), and wait (`Pause`). `input` is the result of the phase that has
+    /// just ended.
     fn after(input: &FollowInput) -> RevocationTurn {
         match input {
             FollowInput::RevocationsSent => RevocationTurn::Read,
@@ -204,13 +206,15 @@ pub struct Follower {
     earlier: Option<EarlierRound>,
 }
 
-/// A server's wait for its Raft leader to store replicated changes.
+/// Normally only the Raft leader stores the changes that are replicated from another datacenter. A
+/// Raft follower that sees pending changes uses this struct to time how long the leader takes, and
+/// so notices a leader that is stuck.
 #[derive(Clone, Copy, Debug)]
 struct LeaderWait {
     since: Duration,
-    /// This server is waiting for its Raft leader to store changes from another datacenter. This is
-    /// the index of the last change to our replicated rows at the start of the wait. If the rows
-    /// change again, the leader is making progress, and the timeout starts over.
+    /// The index of the last change to our replicated rows when this server began to wait for its
+    /// Raft leader to store more. If this index is still the same after `LEADER_WAIT_MAX`, the
+    /// leader is considered stuck. If it changes, the wait starts over.
     revision: Index,
 }
 
@@ -221,12 +225,14 @@ enum EarlierRound {
     /// The local rows matched those last read from the source datacenter, and have not changed
     /// since.
     Equal,
-    /// The local rows may be out of date, so all rows must be read from the source datacenter
-    /// again.
+    /// It is not known whether the local rows match the source datacenter, for example because they
+    /// have changed since the last comparison. The next step is to fetch all of the source's rows
+    /// and compare them with ours.
     Due,
     /// This server is the Raft leader, and is writing changes to make the local rows match the
-    /// source datacenter. The value holds all the rows that were fetched from the source
-    /// datacenter.
+    /// source datacenter. The value holds the source's rows, as fetched with the protocol of
+    /// earlier versions of Tribune. They are compared with ours again after the write, to find any
+    /// remaining differences.
     Storing(EarlierRows),
 }
 
@@ -237,7 +243,8 @@ struct StepInputs {
     /// The index of the last change to the replicated rows in this datacenter.
     revision: Index,
     is_leader: bool,
-    /// True once this cluster tracks which writes it has made and replicated.
+    /// True once this cluster keeps a history of the writes that it has made and replicated. It
+    /// starts to do so when all its servers run a version of Tribune that supports the history.
     tracks_writes: bool,
     /// The replication token.
     token: Caller,
@@ -271,9 +278,10 @@ impl Follower {
     /// Returns true if the action that `step` last returned, such as a blocking query, must be
     /// cancelled as soon as `is_outdated` returns true.
     ///
-    /// This is the case while our status says that replication is up to date. A snapshot restore
-    /// can make that status wrong at any moment. If the query were not cancelled, the status would
-    /// stay wrong until the query timed out.
+    /// This is the case while our status says that replication is up to date, because we then wait
+    /// in a long blocking query. Restoring a snapshot here could roll back the replicated rows, and
+    /// the status would stay wrong until that query timed out. While replication is behind, queries
+    /// do not block, so they need no cancelling.
     pub fn is_interruptible(&self) -> bool {
         self.status.behind_since.is_none()
     }
@@ -365,10 +373,14 @@ impl Follower {
             self.status.behind_since.get_or_insert(context.now);
         }
 
-        // Choose how much to fetch from the other datacenter. A Raft follower normally asks only
-        // for that datacenter's log position. Otherwise, fetch just the changes since `cursor`, the
-        // position up to which we have replicated. Fetch all rows if there is no such position, or
-        // if the other datacenter has no write history in common with us (`is_foreign`).
+        // Choose how much to fetch from the other datacenter. Replicating is the Raft leader's job,
+        // so a Raft follower asks only for that datacenter's log position, which is enough to
+        // report the status. If the leader seems stuck (`is_leader_idle`), the follower fetches
+        // rows as the leader would.
+        //
+        // The leader fetches the changes since `cursor`, the position up to which we have
+        // replicated. It fetches all rows if there is no such position, or if the other datacenter
+        // has no write history in common with us (`is_foreign`).
         let detail = if !context.is_leader && !self.is_leader_idle(context) {
             CopyDetail::Position
         } else if stream.cursor.is_some() && !stream.is_foreign {
@@ -394,9 +406,10 @@ impl Follower {
 
     /// Fails if replication needs a token, and this server has none.
     fn require_token(&self, context: ServerContext<'_>) -> Result<(), CopyError> {
-        // A former primary datacenter may have no replication token configured. It then uses the
-        // replication token of the new primary, which was named in the announcement of the
-        // promotion. Return a specific error if that token has since been deleted.
+        // A former primary datacenter may have no replication token configured. So when the new
+        // primary announces its promotion, it includes the accessor id of a token to use instead,
+        // and we look up the secret in our own ACL data. Return a specific error if that token has
+        // since been deleted.
         let has_borrowed_token =
             context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
         if has_borrowed_token
@@ -476,9 +489,9 @@ impl Follower {
     /// Returns the next action after this server has stored changes replicated from another
     /// datacenter. Normally, the next action is to query that datacenter again.
     ///
-    /// If either datacenter runs an older version of Tribune, we fetch all rows instead of just the
-    /// changes, and may need several writes to store them. In that case, this function compares the
-    /// fetched rows with the local rows again, to find what is left to store.
+    /// If either datacenter runs an older version of Tribune, we instead fetch all rows, and store
+    /// those that differ from ours. One batch of writes may not cover every difference, so this
+    /// function then repeats the comparison to find what is left.
     fn after_store(
         &mut self,
         context: ServerContext<'_>,
@@ -493,12 +506,14 @@ impl Follower {
         self.ask(context)
     }
 
-    /// Falls back on the replication protocol of older versions of Tribune. Returns
-    /// `FollowStep::AskEarlier`, which fetches all rows from the datacenter that we replicate from.
+    /// Falls back on the replication protocol of older versions of Tribune, for when either
+    /// datacenter still runs such a version. Returns `FollowStep::AskEarlier`, which fetches all
+    /// rows from the datacenter that we replicate from.
     ///
-    /// The old protocol stores rows with the Raft commands of those older versions. Once the
-    /// current protocol has taken over the local rows, the state machine rejects those commands for
-    /// them. Falling back is then impossible, and this function returns an error.
+    /// The old protocol stores rows with ordinary write commands. But once rows have been
+    /// replicated with the current protocol, they are read-only here, and the state machine rejects
+    /// ordinary writes to them. Falling back is then impossible, and this function returns an
+    /// error.
     fn ask_earlier(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
         let is_read_only = context.view.copies().guarded(&self.scope).is_some();
         if is_read_only {
@@ -509,9 +524,12 @@ impl Follower {
         Ok(FollowStep::AskEarlier(wait_for_change))
     }
 
-    /// Compares the local rows with `rows`, which are all the rows fetched from the other
-    /// datacenter, and returns the next action. If they differ, the Raft leader updates the local
-    /// rows to match. A Raft follower just waits for the leader to do that.
+    /// Handles the response to the replication protocol of earlier versions of Tribune, which is
+    /// used while either datacenter runs such a version. `rows` holds all of the other datacenter's
+    /// rows.
+    ///
+    /// If the local rows differ, the Raft leader updates them to match. A Raft follower just waits
+    /// for the leader to do that.
     fn use_earlier(
         &mut self,
         context: ServerContext<'_>,
@@ -588,28 +606,34 @@ impl Follower {
         FollowStep::Store(parts.commands)
     }
 
-    /// Returns true if the primary datacenter rejects the token `id` because it was revoked there.
-    /// Returns false if the primary's write history shows that it has merely lost the token, for
-    /// example in a restore.
+    /// The primary datacenter rejects our replication token `id`. Returns true if that is because
+    /// the token was revoked, and false if the primary has merely lost it, for example by restoring
+    /// an old snapshot.
+    ///
+    /// `source_status` lists the writes that the primary has applied. If they include the creation
+    /// of the token, the primary must have deleted the token afterwards.
     fn is_revoked_at_source(
         &self,
         context: ServerContext<'_>,
         source_status: &FederationStatus,
         id: &RowId,
     ) -> bool {
-        // The primary datacenter rejects our token `id`. If the primary lists the token as recently
-        // deleted, it was certainly revoked. Check this before consulting the primary's write
-        // history, which may lack the token's creation after a restore. We would then wrongly
-        // conclude that the primary had lost the token by accident, and would keep a revoked token
-        // valid here.
+        // The primary datacenter rejects our replication token `id`. If it lists the token as
+        // recently deleted, the token was certainly revoked.
+        //
+        // Check this first. The test at the end of this function asks whether the primary remembers
+        // creating the token, which it may not after a restore. That test alone could make us keep
+        // a revoked token valid here.
         if source_status.has_revoked(id) {
             return true;
         }
-        // The primary datacenter rejects our token `id`, because it has either revoked the token or
-        // lost it in a restore. Telling these apart needs a history of replicated writes, which
-        // older versions of Tribune did not keep. If such a version replicated our tokens, report
-        // the token as revoked, so that it is deleted here too. That is safer than keeping a
-        // revoked token valid.
+        // The primary datacenter rejects our replication token `id`, because it has either revoked
+        // the token or lost it in a restore. To tell which, we would check whether the primary
+        // still knows the write that created the token.
+        //
+        // If an older version of Tribune replicated the token to us, we do not know which write
+        // that was. Assume then that the token was revoked, so that it is deleted here too. That is
+        // safer than keeping a revoked token valid.
         let was_copied_without_lineage =
             !context.view.copies().has_learned(&self.scope) && !context.was_primary();
         if was_copied_without_lineage {
@@ -619,11 +643,12 @@ impl Follower {
         token.is_some_and(|token| source_status.lineage.knows(id, token.version.created))
     }
 
-    /// Returns the row id of our replication token, so that the token can be deleted here if the
-    /// primary datacenter has revoked it.
+    /// Returns the row id of our replication token. If the primary datacenter denies our
+    /// replication queries, it may have revoked that token, and we then use the id to delete the
+    /// token here too.
     ///
-    /// Returns `None` unless the token is global and has `acl:read`. The primary rejects other
-    /// tokens even if they were never revoked.
+    /// Returns `None` if the token is local or lacks `acl:read`. The primary always denies queries
+    /// with such a token, so a denial is no sign of a revocation.
     fn replication_token_id(&self, context: ServerContext<'_>) -> Option<RowId> {
         let row = context.view.acl().token(&context.token().expose().into())?;
         let is_copied = self.scope == CopyScope::Access && self.stream(context).is_some();
@@ -685,15 +710,17 @@ fn interleave_revocations(
     }
     match turn {
         RevocationTurn::Send => FollowStep::Revoke(revocations),
-        // Do not use a blocking query. It would delay the next attempt to delete the revoked tokens
-        // in the primary datacenter.
+        // This datacenter has revoked some global tokens, and keeps asking the primary to delete
+        // them too. Between two attempts, it replicates the primary's changes with `query`. Do not
+        // let that query block, because it would delay the next attempt.
         RevocationTurn::Read => FollowStep::Ask(query, None),
         RevocationTurn::Pause => FollowStep::Pause(RETRY_PAUSE),
     }
 }
 
-/// Returns true if all tokens are replicated, but the replication token may not read their secrets.
-/// Replication then fails as soon as a token is written in the primary datacenter.
+/// Returns true if token replication is enabled, but the replication token lacks `acl:write`, which
+/// it needs to read the secrets of other tokens. Replication then fails as soon as a token is
+/// written in the primary datacenter.
 fn cannot_read_secrets(context: ServerContext<'_>) -> bool {
     let row = context.view.acl().token(&context.token().expose().into());
     !context.lacks_tokens()
@@ -704,7 +731,9 @@ fn cannot_read_secrets(context: ServerContext<'_>) -> bool {
 /// Returns the Raft commands that store the replicated changes in `plan`.
 ///
 /// If the source datacenter has turned off or purged the KV history of some keys, the commands do
-/// that here too. History is turned off before the changes are stored, and purged afterwards.
+/// that here too. Storing a change can add a value to the history. So the history is turned off
+/// before the changes are stored, and purged only after them, which leaves no unwanted value
+/// behind.
 fn store_commands(
     context: ServerContext<'_>,
     scope: &CopyScope,

@@ -20,7 +20,8 @@ use tribune_state::replication::{
 
 use crate::ServerContext;
 
-/// A secondary asks the primary to delete at most this many tokens at a time.
+/// When a secondary datacenter revokes global login tokens, it asks the primary to delete them too,
+/// so that they stop working everywhere. This is the maximum number of tokens in one such batch.
 const REVOCATIONS_MAX: usize = 256;
 /// How long a secondary datacenter waits for the primary to delete revoked tokens. The wait is
 /// short, because ACL replication pauses in the meantime.
@@ -45,13 +46,17 @@ pub enum RemainingTokens {
 }
 
 /// Checks whether global tokens from the auth method `method` still work after this datacenter has
-/// deleted the method. They do if the primary datacenter has not deleted them yet, or if a server
-/// here runs an older version of Tribune.
+/// deleted the method.
+///
+/// They still work in other datacenters until the primary has deleted them. They also still work if
+/// a server here runs an older version of Tribune, because those versions do not revoke global
+/// tokens when an auth method is deleted.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
     // After a secondary datacenter deletes an auth method, the method's global tokens keep working
-    // until the primary deletes them too. `guarded` returns `None` unless our ACL objects are
-    // read-only replicas of the primary's. There is then nothing to report.
+    // until the primary deletes them too. This only concerns a datacenter whose ACL objects are
+    // read-only replicas of the primary's. In any other datacenter, `guarded` returns `None`, and
+    // so does this function.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)
@@ -110,7 +115,9 @@ pub(crate) fn awaits_primary(copies: &CopyTables, conflict: &Conflict) -> bool {
             .is_some_and(|token| was_revoked_here(copies, token))
 }
 
-/// Returns the login tokens that were revoked here, and that the primary has yet to delete.
+/// Returns the global login tokens that this secondary datacenter has revoked, but that the primary
+/// has yet to delete. The primary owns global tokens, so they keep working in other datacenters
+/// until it does.
 fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Conflict)> {
     copies
         .conflicts(&CopyScope::Access)

@@ -30,7 +30,8 @@ pub(crate) struct Parts {
     /// A random id that is put into every command in `commands`. It lets the state machine tell
     /// these commands apart from those of another attempt to store replicated changes.
     plan_id: u64,
-    /// The position of the next part in the sequence, from 0.
+    /// Replicated changes are split across several Raft commands, which are numbered from 0. This
+    /// is the number for the next command.
     next_number: u64,
     pub commands: Vec<Command>,
 }

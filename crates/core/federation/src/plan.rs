@@ -91,8 +91,10 @@ impl CopyPlan {
         plan.rename_displaced_rows(context);
         plan.rows.order_by_key(rank);
 
-        // With token replication off, this datacenter stores only some of the tokens. So it must
-        // not record that it has replicated all ACL writes, but only those to policies and roles.
+        // `plan.learned` records which of the primary's writes this datacenter has replicated. With
+        // token replication off, we store only some of the tokens, so record only the writes to
+        // policies and roles. Otherwise, a token that we never fetched would later look like one
+        // that we had received and deleted.
         let is_partial = *scope == CopyScope::Access && context.lacks_tokens();
         let learned_scope = if is_partial {
             &CopyScope::Policies
@@ -162,8 +164,11 @@ impl CopyPlan {
     /// Names and secrets must be unique, so the two rows cannot both stay as they are.
     ///
     /// A local policy or role is renamed rather than deleted. Tokens link to it by id, so they keep
-    /// its rules, including deny rules. A local token is replaced by the replicated token. That is
-    /// not reported as a conflict, because clients can still use the same secret.
+    /// its rules, including deny rules.
+    ///
+    /// A local token is replaced by the replicated token with the same secret. Its clients keep
+    /// working, with the permissions of the replicated token, so the operator is not asked to
+    /// resolve a conflict.
     fn rename_displaced_rows(&mut self, context: ServerContext<'_>) {
         let mut displaced_rows = Vec::new();
         for change in &self.rows {
@@ -193,10 +198,12 @@ impl CopyPlan {
                 continue;
             }
 
-            // A replicated row needs the name of our policy or role `id`, so ours must be renamed.
-            // `self.rows` may already hold a `RowChange::Confirm` for our row, which would update
-            // only the row's version. If so, remove the `Confirm`, and store its version together
-            // with the new name in a single change.
+            // A replicated policy or role has the same name as our row `id`. Names must be unique,
+            // so ours is renamed.
+            //
+            // `self.rows` may already hold a `RowChange::Confirm`, which gives our row a new
+            // version without changing its content. The rename stores a version too, and could undo
+            // that change. So remove the `Confirm`, and let the rename store the new version.
             let confirms_row = |change: &mut RowChange| match change {
                 RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
                 _ => false,
@@ -215,16 +222,15 @@ impl CopyPlan {
     }
 }
 
-/// Returns true if storing the replicated `row` would destroy a local edit that the other
-/// datacenter never received.
+/// Returns true if storing the replicated `row` would overwrite or alter a row that was edited
+/// locally, without the other datacenter having received the edit.
 ///
 /// That can happen in two ways:
 ///
-/// - `row` overwrites the edited row with the same id. `conflicts` then marks that id as
-///   `ConflictKind::Replaced`.
-/// - `row` has the same name or secret as an edited ACL row with another id, which has to make
-///   room. That id is then either marked as `Replaced`, or listed in `merged_ids` because the row
-///   is to be renamed.
+/// - The local row has the same id as `row`. `conflicts` then marks it as `ConflictKind::Replaced`.
+/// - The local row is an ACL object with another id, but with the same name or secret as `row`.
+///   Names and secrets must be unique, so the local row would be either replaced (also marked in
+///   `conflicts`) or renamed (listed in `merged_ids`).
 fn overwrites_local_row(
     context: ServerContext<'_>,
     conflicts: &BTreeMap<RowId, Option<Conflict>>,
@@ -274,10 +280,12 @@ fn deleted_intentions<'a>(
     let copies = context.view.copies();
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
-        // The other datacenter reports that it has deleted the intention `id`. Normally, skip the
-        // deletion if we have received it before. But if our `service-intentions` entry conflicted
-        // with the other datacenter's, we may have kept our entry, and so ignored the deletion. So
-        // process the deletion again whenever the other datacenter changes the conflicting entry.
+        // The other datacenter reports that it has deleted the intention `id`. Its responses can
+        // repeat old deletions, so normally skip one that we have already received.
+        //
+        // But if our `service-intentions` entry was in conflict with the other datacenter's, we may
+        // have kept our entry without applying the deletion. When the other datacenter changes its
+        // entry, we compare the two entries anew, and must then take the deletion into account.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
@@ -321,14 +329,17 @@ fn source_relation(
 ) -> SourceRelation {
     let copies = context.view.copies();
     let head = &answer.head;
-    // A former primary may never have replicated ACL objects or configuration entries, because it
-    // wrote them itself. It must not be mistaken for a new datacenter that is replicating for the
-    // first time. This does not apply to KV prefixes, which do not belong to the primary.
+    // A new datacenter that has never replicated accepts any cluster as its source. A former
+    // primary may never have replicated ACL objects or configuration entries either, because it
+    // wrote them itself. It must not count as new, or an unrelated cluster could overwrite its
+    // data. KV prefixes are exempt, because they do not belong to the primary.
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
-    // Find out whether this datacenter is replicating the data in `scope` for the first time.
-    // `is_first` is true if the Raft state has no record of an earlier replication, and we did not
-    // own the data as a former primary. Older versions of Tribune did not write that record, so
-    // `was_copied` looks for other traces that those versions leave behind.
+    // A datacenter that replicates the data in `scope` for the first time shares no write history
+    // with its source yet, so it must accept the source without that proof.
+    //
+    // `is_first` is true if the Raft state has no record of an earlier replication, and we are not
+    // a former primary. Older versions of Tribune did not write that record. So `was_copied` looks
+    // for what they stored instead to identify the source, such as its cluster id or its CA roots.
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(context.view, scope, source).is_empty();
     let has_never_copied = is_first && !was_copied;
@@ -362,7 +373,12 @@ fn has_all_rows(context: ServerContext<'_>, scope: &CopyScope, answer: &SourceCh
     })
 }
 
-/// Compares a local row with the source's row, in which the secret of a token may be hidden.
+/// Returns true if `local` has the same content as `source_row`, a row from the datacenter that we
+/// replicate from.
+///
+/// That datacenter redacts the secrets of tokens if our replication token may not read them. A
+/// redacted secret is first filled in from our copy of the token, so that it does not count as a
+/// difference.
 fn has_same_content(context: ServerContext<'_>, local: &CopiedRow, source_row: &CopiedRow) -> bool {
     match with_secret(context, source_row) {
         Some(source_row) => local.has_content_of(&source_row),
@@ -379,8 +395,9 @@ fn source_states<'a>(
     deleted_method_tokens: &BTreeSet<RowId>,
     answer: &'a SourceChanges,
 ) -> BTreeMap<RowId, SourceState<'a>> {
-    // The order of the insertions into `states` matters: if a row is inserted twice, the later
-    // state wins.
+    // `states` maps each row to what the other datacenter says about it. A row may be inserted
+    // several times, and the last insertion wins. So insert in this order: `Absent` (the answer
+    // does not mention the row), then `Deleted`, then `Present`.
     let mut states = BTreeMap::new();
     if answer.is_complete {
         let local_ids = context.view.copied_rows(scope).map(|local| local.row.id());
@@ -465,12 +482,14 @@ impl Planner<'_> {
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
 
-        // The first branch skips rows that must not be replicated. Every other branch calls
-        // `decide`, which compares our row with the source datacenter's row.
+        // The first branch skips rows that must not be replicated, and the second treats an expired
+        // token as absent from the source datacenter. `decide` then compares our row with the
+        // source's.
         //
-        // Tokens need special care. An expired token that we have already removed is treated as
-        // absent from the source. If the source sent a token without its secret, we fill in the
-        // secret from our own copy of the token, or fail if we are meant to replicate all tokens.
+        // The source redacts a token's secret if our replication token lacks `acl:write`. With
+        // token replication on, that is always an error, because we could not store new tokens.
+        // With it off, we only update tokens that we already have, so we fill in the secret from
+        // our own copy.
         if is_unused_token || is_local_token || is_locked(&source_row.row) {
             self.clear_conflict(id);
         } else if has_expired_here {
@@ -495,9 +514,11 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns true for a login token that was revoked here, until the primary datacenter reports
-    /// that it has deleted the token. It is not enough that the primary lacks the token, because
-    /// another secondary may still have it.
+    /// Returns true if `id` is a login token that this datacenter has revoked, and whose deletion
+    /// the primary datacenter has not confirmed yet.
+    ///
+    /// Only a recorded deletion (`Deleted`) counts as confirmation. If the primary merely lacks the
+    /// token (`Absent`), another secondary may still have it, and has no deletion to replicate.
     fn awaits_revocation(&self, id: &RowId, source: SourceState<'_>) -> bool {
         let copies = self.context.view.copies();
         match source {
@@ -524,11 +545,13 @@ impl Planner<'_> {
             .conflict(id)
             .filter(|conflict| conflict.kind != ConflictKind::Replaced);
 
-        // Decide whether the source datacenter's row replaces ours. The first three arms handle
-        // cases in which our row's content stays as it is. The fourth handles rows that may always
-        // be replaced, such as an anonymous token that grants nothing. For all other rows,
-        // `verdict` uses the write history to check whether replacing our row would lose a local
-        // edit.
+        // Decide whether the source datacenter's row replaces ours (`copy`). `Verdict::Follow`
+        // means that we accept the source's state of the row.
+        //
+        // The first three arms leave our row's content as it is. The fourth handles rows that may
+        // always be replaced, such as an anonymous token that grants nothing. In all other cases,
+        // `verdict` checks whether our row has an edit that the source never received, which
+        // replacing the row would lose.
         let verdict = match (copy, source_row) {
             (None, None) => Verdict::Follow,
             (Some(copy), Some(source_row)) if copy.row.has_content_of(&source_row.row) => {
@@ -552,17 +575,20 @@ impl Planner<'_> {
             }),
         };
 
-        // If the `match` below discards our version of the row, that version is saved in a conflict
+        // When replication discards our version of a row, it saves that version in a conflict
         // record, so that the operator can see what was lost. `unreported` is the version to save.
-        // It is `None` if the operator has already been told about a conflict for this row.
+        //
+        // If the row already has an unresolved conflict, that conflict has shown the operator our
+        // version. `unreported` is then `None`, so that the same difference is not reported twice.
         let unreported = if open_conflict.is_some() { None } else { copy };
         match verdict {
             Verdict::Follow => self.follow(id, copy, source_row, None),
             // Make our row match the source datacenter's. That may discard a local edit, so also
             // save our old row in a conflict record for the operator to review.
             Verdict::Overrule => self.follow(id, copy, source_row, copy.cloned()),
-            // The primary datacenter never had this token, but has deleted the auth method that
-            // issued it. So delete the token too.
+            // Only this datacenter has the token, for example because we issued it while we were
+            // the primary. The current primary has deleted the auth method that issued the token,
+            // which revokes all of the method's tokens. So delete this one too.
             Verdict::Keep if source_row.is_none() && self.deleted_method_tokens.contains(id) => {
                 self.follow(id, copy, None, unreported.cloned());
             }
@@ -614,9 +640,10 @@ impl Planner<'_> {
         let is_foreign = self.comparison.relation == SourceRelation::Foreign;
 
         let Some(copy) = copy else {
-            // Normally, replication does not bring back a token that was deleted here. Our own
-            // replication token is an exception: the primary datacenter has just accepted it, so it
-            // must be valid.
+            // The primary datacenter has this row, but we do not. If the row was deleted here,
+            // replication normally does not bring it back. Our own replication token is an
+            // exception. We fetched this very response with that token, so the primary still
+            // regards it as valid.
             let Some(CopiedRow::Acl(row)) = source_row.map(|source_row| &source_row.row) else {
                 return false;
             };
@@ -624,9 +651,11 @@ impl Planner<'_> {
         };
 
         if source_row.is_none() && has_expired(context, &copy.row) {
-            // This token has expired, and the primary datacenter no longer has it. Replication
-            // deletes it only while the cluster's format version is below `LEVEL_EXPIRY`. From that
-            // version on, the `RemoveExpired` command does.
+            // This token has expired, and the primary datacenter does not have it. Returning true
+            // makes replication delete it here without reporting a conflict.
+            //
+            // Only clusters whose format version is below `LEVEL_EXPIRY` need that. Newer clusters
+            // delete expired tokens themselves, with the `RemoveExpired` command.
             return context.view.system().level < LEVEL_EXPIRY;
         }
         let CopiedRow::Acl(row) = &copy.row else {
@@ -639,8 +668,8 @@ impl Planner<'_> {
             // primary's `initial_management` token should be valid, so a secondary deletes its own
             // during its first replication.
             //
-            // After the first replication, any token with the `initial_management` secret was
-            // received from a primary, so it is not deleted here.
+            // After that, a token with the same secret can only have come from a primary, and is
+            // treated like any other replicated row.
             let is_first_copy =
                 !context.was_primary() && !context.view.copies().has_learned(&CopyScope::Access);
             return is_first_copy
@@ -648,17 +677,21 @@ impl Planner<'_> {
                 && self.is_local_write(id, copy);
         }
 
-        // Every cluster starts with its own anonymous token. If ours grants nothing, the primary
-        // datacenter's anonymous token may replace it.
+        // Every cluster creates its own anonymous token, so ours looks like a local edit that
+        // conflicts with the primary datacenter's. If ours grants nothing, there is nothing to
+        // lose, so let the primary's replace it without reporting a conflict.
         row.id == ANONYMOUS_ID
             && row.grants().is_empty()
             && self.is_local_write(id, copy)
             && !is_foreign
     }
 
-    /// Returns true if the ACL row `copy` was last written in this datacenter, and the primary
-    /// cannot have received that write. The primary could have received it if the roles were once
-    /// reversed, so this is false if the primary has ever replicated from this datacenter.
+    /// Returns true if the ACL row `copy` was last written in this datacenter, and the primary has
+    /// never received that write. This identifies rows that this cluster created for itself before
+    /// it began to replicate, such as its anonymous token.
+    ///
+    /// If the primary has ever replicated from this datacenter, it may have received the write, so
+    /// the result is false.
     fn is_local_write(&self, id: &RowId, copy: &VersionedRow) -> bool {
         let written = self.context.view.copies().written(&CopyScope::Access);
         !self.source_has_copied_from_us && written.knows(id, copy.version.changed)
@@ -705,9 +738,9 @@ impl Planner<'_> {
     /// datacenter's.
     ///
     /// The rejected write is still added to our version vector, as if we had applied it. Other
-    /// datacenters would conclude that our row was written afterwards and supersedes the rejected
-    /// write. To prevent this, the version gets a new random number in its `branch` field. A
-    /// datacenter whose row has a different number does not draw that conclusion.
+    /// datacenters would conclude that our row builds on that write, and would overwrite their rows
+    /// with ours although no operator has resolved the conflict. To prevent this, our version gets
+    /// a new random number in its `branch` field, which tells them that the rows have diverged.
     fn branch_off(&self, kept: &VersionedRow, source_row: Option<&VersionedRow>) -> RowVersion {
         let branch = kept.version.branch;
         let Comparison {
@@ -717,23 +750,25 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // When a datacenter keeps its own row instead of applying a replicated write, it gives
-            // the row a new random `branch` number. This tells other datacenters that the two rows
-            // have diverged. Here, both rows still have the same number. If `source_row` is a write
-            // that we have not received before, the rows diverge at this point, so ours needs a new
-            // number.
+            // A datacenter that rejects a replicated write gives its own row a new random `branch`
+            // number, to show that the rows have diverged. Here, both rows have the same number,
+            // and we are keeping ours.
+            //
+            // If we receive `source_row` for the first time, we are rejecting that write now, so
+            // our row needs a new number. If we have received it before, we are rejecting nothing
+            // new, and the number stays.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // Our version vector lists every write that we have received, even one that we did not
-            // apply. When we skip a write to a row, we give our row a new random `branch` number.
-            // Another datacenter then sees that the numbers differ, and does not assume that our
-            // row includes its write.
+            // When we keep our row despite a conflicting write from another datacenter, we give our
+            // row a new random `branch` number. Other datacenters then do not assume that our row
+            // includes that write. The number 0 means that the row has never been marked in this
+            // way.
             //
             // In this arm, the other datacenter's row is missing or has a different number, so we
-            // cannot tell whether we are skipping a write. To be safe, pick a new number if ours is
-            // still 0. Also pick one if the other datacenter knows of writes that we do not,
-            // because one of them could be a third datacenter's change to this row.
+            // cannot tell whether we are rejecting a new write. To be safe, mark our row if it is
+            // still unmarked. Also mark it anew if the other datacenter knows of writes that we do
+            // not, because one of them could be a change to this row.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
@@ -742,8 +777,10 @@ impl Planner<'_> {
             }
         };
         let branch = if needs_new_branch {
-            // A random `branch` number marks our row as having diverged from the same row in other
-            // datacenters. Avoid 0, which means that the row has never diverged.
+            // Other datacenters compare `branch` numbers to detect that our row has diverged from
+            // theirs, so that they do not overwrite their rows with ours. The number is random, so
+            // that no two datacenters pick the same one. Avoid 0, which means that the row has
+            // never diverged.
             self.context.random.max(1)
         } else {
             branch
@@ -768,9 +805,12 @@ impl Planner<'_> {
         self.set_conflict(id, None);
     }
 
-    /// Plans to store or remove the record that a row differs from the source datacenter's. A
-    /// record of an overwritten local version (`Replaced`) is never removed here, because an
-    /// operator must see it first.
+    /// A conflict record tells the operator that the row `id` differs from the source datacenter's.
+    /// This function adds a change to `self.plan` that stores `new` as that record, or removes the
+    /// record if `new` is `None`.
+    ///
+    /// A record of kind `Replaced` is never removed here. It holds a local edit that replication
+    /// has overwritten, which an operator must see first.
     fn set_conflict(&mut self, id: &RowId, new: Option<Conflict>) {
         let old = self.context.view.copies().conflict(id);
         let must_keep_old =

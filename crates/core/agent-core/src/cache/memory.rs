@@ -47,7 +47,9 @@ pub struct DnsMemory<Task> {
 }
 
 struct FollowedQuery<Task> {
-    /// The last answer. `None` before the first one, and after a failure has made it unusable.
+    /// The latest answer to the query, or `None` before the first one. The answer is also cleared
+    /// if a server denies the query, or if the token's permissions change while no server is
+    /// reachable.
     answer: Option<StoredAnswer>,
     /// The permissions that the caller had when the answer was stored.
     permissions: Option<Permissions>,
@@ -112,8 +114,9 @@ impl<Task> DnsMemory<Task> {
         key: (Query, Caller),
         follow: impl FnOnce(Duration) -> Task,
     ) {
-        // Ignore a query that has never been answered before. It may be a one-off, such as a lookup
-        // of a mistyped name, and would not be worth a subscription or a blocking query.
+        // Start keeping a query's result up to date only if the same query has been answered
+        // before. A query that we see for the first time may be a one-off, such as a lookup of a
+        // mistyped name, and is not worth a subscription or a blocking query.
         let (query, caller) = &key;
         if cache.answers.find(&encode_query(query, caller)).is_none() {
             return;

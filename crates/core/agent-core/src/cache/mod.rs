@@ -93,9 +93,13 @@ impl ClientCache {
             .is_some_and(|answer| answer.version != Some(found.version))
     }
 
-    /// Replaces the cached answer to the query `key` with `rows`, an encoded answer that was
-    /// computed from the agent's local data in `found`. If `rows` is `None`, or the caller's
-    /// permissions are not cached, the old answer is only removed.
+    /// Replaces the cached answer to the query `key` with the encoded answer `rows`. `found` is the
+    /// agent's local copy of the data from which `rows` was computed, and supplies the answer's
+    /// age.
+    ///
+    /// An answer is stored together with the caller's permissions, so that it can be withheld if
+    /// those change. If the permissions are unknown, or `rows` is `None`, the old answer is just
+    /// removed.
     pub fn replace_answer(
         &mut self,
         context: &CacheContext,
@@ -125,9 +129,12 @@ impl ClientCache {
         );
     }
 
-    /// Selects the locally cached services that a caller may see during an outage. The returned
-    /// function does the slow part, which is to list them by name. If a service is cached more than
-    /// once, it uses the copy with the most instances.
+    /// Selects the locally cached services that a caller may see during an outage. Building the
+    /// sorted list is slow, so that is left to the returned function, which can run after the cache
+    /// is unlocked.
+    ///
+    /// A service is cached once for each set of ACL permissions with which it was read. The list
+    /// uses the copy with the most instances.
     pub fn known_services(
         &mut self,
         context: &CacheContext,
@@ -189,11 +196,11 @@ impl ClientCache {
         let found = self
             .views
             .find(context.now, context.wall_ms, topic, token)?;
-        // Do not serve the cached data if it is older than `max_stale` and `acl.down_policy` allow.
+        // Do not serve cached data that is too old. `max_stale` limits the age. So does the TTL of
+        // cached ACL permissions, if `acl.down_policy` is `deny`.
         //
-        // `age` is `None` while a server is streaming updates to the data, and the data is then
-        // accepted here. That server could have gone silent, so `ClientRead` separately applies
-        // both settings to the time since the server's last message.
+        // `age` is `None` while a server is streaming updates to the data, which then counts as
+        // current.
         if found.age.is_some_and(|age| !self.may_answer(age)) {
             return None;
         }

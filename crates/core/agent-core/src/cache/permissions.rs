@@ -152,7 +152,7 @@ impl PermissionCache {
 
     /// Returns a token's cached permissions, even if their TTL has passed. Returns `None` if none
     /// are cached, if the token has expired, or if the TTL has passed and `acl.down_policy` is
-    /// `deny`. It never substitutes the down policy's default permissions.
+    /// `deny`.
     pub fn last(&mut self, context: &CacheContext, caller: &Caller) -> Option<Permissions> {
         if !self.resolver.settings.is_enabled {
             return Some(Permissions::All);
@@ -180,20 +180,20 @@ impl PermissionCache {
         let is_cached = self.entries.find(caller, |_| Some(())).is_some();
         if !is_cached {
             let permissions = self.resolver.with_own_default(caller, Some(rules));
-            // These permissions were saved before the agent restarted. Set their cache expiry time
-            // to zero, which is the moment of the agent's start. The agent then asks a server for
-            // current permissions, and uses the saved ones only as a fallback.
-            //
-            // The token may have been deleted meanwhile, so the fallback is limited. `find` ignores
-            // permissions that had been outdated for over a day when the agent last heard from a
-            // server.
+            // These permissions were saved before the agent restarted, and may have changed since.
+            // Store them with an expiry time of zero, which is the moment of the agent's start and
+            // so already past. The agent then asks a server for current permissions, and uses the
+            // saved ones only as a fallback.
             let already_outdated = Duration::ZERO;
             self.store(caller, &permissions, already_outdated);
         }
     }
 
-    /// The permissions of a caller and the time at which they become outdated. Returns `None` if
-    /// they have been outdated for too long, because the token may have been deleted meanwhile.
+    /// Returns a caller's cached permissions, and the time at which their TTL ends.
+    ///
+    /// Permissions are returned even after that time, because they are the fallback when no server
+    /// answers. But the token may have been deleted meanwhile, so this returns `None` once the
+    /// agent has heard from a server more than a day after the TTL ended.
     fn find(&mut self, context: &CacheContext, caller: &Caller) -> Option<(Permissions, Duration)> {
         let entry = self.entries.find(caller, |entry| Some(entry.clone()));
         entry.filter(|(_, fresh_until)| !context.has_expired(*fresh_until))

@@ -19,12 +19,13 @@ use tribune_state::{Body, Caller, Index, Permissions, Query, ServiceName};
 use super::{CacheContext, ClientCache, RememberedAnswer};
 use crate::streamed_views::{Found, SealedRows, TokenId};
 
-/// If the server has been silent for longer than this, it may be gone. The agent then asks it for
-/// missed changes before answering from local data. The age reported with an answer is therefore
-/// accurate to within this time.
+/// How long a server may be silent before the agent stops assuming that its local copies of server
+/// data are current. After that, the agent asks the server for missed changes before it answers
+/// from a copy. Otherwise, if the server had crashed, the agent would report stale data as current.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// The step that waits for a server's answer without a time limit of its own.
+/// Tells the code that carries out a read to send it to a server, and to wait until that request
+/// succeeds or fails, with no additional timeout.
 const ASK_SERVER_WITHOUT_LIMIT: ReadStep = ReadStep::AskServer(None);
 
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +42,8 @@ pub struct ReadMode {
 /// instances for others to use during an outage).
 #[derive(Clone, Copy, Debug)]
 pub struct KeeperAccess {
-    /// The wall-clock time at which the permission ends.
+    /// Servers give this agent temporary credentials for fetching service instances from other
+    /// client agents. This is the wall-clock time at which those credentials expire.
     pub until_ms: u64,
     /// True if the servers use access control.
     pub is_checked: bool,
@@ -132,10 +134,13 @@ pub struct ClientRead<'a> {
     /// servers. It consists of the data's topic and the caller's token. `None` if the agent cannot
     /// mirror the data for this kind of query.
     view_key: Option<(FeedTopic, TokenId)>,
-    /// The agent mirrors data by following the servers' stream of changes. This is the stream
-    /// position that the query's data had reached when this blocking query began to wait.
+    /// For a blocking query that waits on the agent's local copy of the data: how far that copy had
+    /// got in the servers' stream of changes when the wait began. Comparing it with the current
+    /// position shows whether the agent has replaced the copy during the wait.
     waits_from: Option<Position>,
-    /// True if the read was sent to a server that has not answered yet, but still may.
+    /// True if a server has not answered this read in time, but the request to it is still open. If
+    /// the cache cannot answer either, the read then goes back to waiting for that server instead
+    /// of failing.
     is_server_pending: bool,
     /// While no server is reachable, the agent can fetch a service's instances from another client
     /// agent, and must then filter them by ACL itself. This field holds the caller's permissions
@@ -178,10 +183,12 @@ impl<'a> ClientRead<'a> {
             ..
         }) = cache.view(context, topic, token)
         else {
-            // The agent has no usable local copy of the data that this blocking query asks for.
-            // There are two cases. If the query has been waiting for a local copy to change, that
-            // copy has since been dropped or become too old, so end the wait. If the query has not
-            // waited yet, send it to a server.
+            // The agent has no usable local copy of the data that this blocking query asks for. If
+            // the query has not started to wait yet, let it wait on a server.
+            //
+            // If it has been waiting on a local copy, that copy has since been dropped or become
+            // too old. End the wait, so that the query is answered like a non-blocking read.
+            // Returning early is harmless, because the client just sends its next blocking query.
             let has_waited_on_view = self.waits_from.is_some();
             return if has_waited_on_view {
                 WaitStep::Done
@@ -199,21 +206,22 @@ impl<'a> ClientRead<'a> {
         // the data was read.
         let is_replaced =
             start.scope != content.position.scope || start.index > content.position.index;
-        // Compare with `content.index`, which is the index that a response to this query would
-        // carry. Do not confuse it with `content.position.index`, which only says up to which point
-        // the agent has received updates from the servers.
+        // Check whether the data has changed since `index`, the index that the client is blocking
+        // on. Use `content.index` for that, because a response would carry it.
+        // `content.position.index` would be wrong: it only says how far the agent has followed the
+        // servers' stream of changes.
         let has_changed = content.index.index > index;
         let view_can_answer = has_changed && self.mode.accepts_copy;
         if is_replaced || view_can_answer {
             WaitStep::Done
         } else if has_changed || !is_followed {
-            // The agent's local copy of the data cannot serve this blocking query, so send the
-            // query to a server. There are two possible reasons:
-            // - The copy shows that the data has changed since the client's index, but the client
-            //   does not accept cached data. Asking a server is cheap here, because it answers at
-            //   once, and identical reads share one request.
-            // - The copy receives no updates from the servers, so waiting for it to change would be
-            //   pointless.
+            // Send this blocking query to a server, for one of two reasons:
+            //
+            // - The data has changed, but the client does not accept cached answers. The query has
+            //   used the agent's local copy only to wait for the change, and a server must supply
+            //   the answer.
+            // - The agent's local copy receives no updates from the servers, so waiting for it to
+            //   change would be pointless.
             WaitStep::OnServer
         } else {
             WaitStep::OnView(topic.clone())
@@ -263,8 +271,9 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    /// Called when a server has answered the read. If the read is likely to recur, the agent starts
-    /// to keep an up-to-date local copy of its data.
+    /// Called when a server has answered this read with `body`. If the same query is likely to come
+    /// again, as a blocking query is, the agent starts to keep an up-to-date local copy of the
+    /// queried data.
     pub fn note_answer(&self, cache: &mut ClientCache, context: &CacheContext, body: &Body) {
         if self.mode.is_internal {
             return;
@@ -330,8 +339,12 @@ impl<'a> ClientRead<'a> {
         Some(ReadStep::FromView(found, age))
     }
 
-    /// Returns the step that asks other client agents for the instances of a service. Returns
-    /// `None` if the read is about something else, or if they may not be asked.
+    /// While no server is reachable, the agent can fetch a service's instances from keepers (other
+    /// client agents that store them for outages). Returns the `ReadStep` that does so.
+    ///
+    /// Returns `None` if this read is not for a service's instances, if the agent's credentials for
+    /// the keepers have expired, or if it could not filter the instances by the caller's ACL
+    /// permissions.
     fn ask_keepers(
         &mut self,
         cache: &mut ClientCache,
@@ -343,10 +356,12 @@ impl<'a> ClientRead<'a> {
         };
         let last_permissions = cache.permissions.last(context, self.caller)?;
         let permissions = self.keeper_permissions.insert(last_permissions);
-        // If the servers use ACLs but this agent does not, it cannot filter out the instances that
-        // the caller may not see. It must then not fetch instances from other client agents.
+        // No server is reachable, so we want to fetch a service's instances from other client
+        // agents. Their lists are unfiltered, so this agent must remove the instances that the
+        // caller may not see.
         //
-        // An agent without ACLs gives every caller `Permissions::All`.
+        // It cannot do that if the servers use ACLs (`is_checked` is true) but this agent has them
+        // disabled, which shows in every caller getting `Permissions::All`.
         let can_filter = !access.is_checked || *permissions != Permissions::All;
         let may_ask = can_filter && context.wall_ms < access.until_ms;
         if !may_ask {
@@ -374,10 +389,12 @@ impl<'a> ClientRead<'a> {
             let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
             let listed_at = context.now.saturating_sub(age);
             // No server has answered the read, but another client agent has sent us `list`, its
-            // cached list of the service's instances. Use the list only if it is recent enough.
-            // `may_answer` checks its age against `max_stale` and `acl.down_policy`. `has_expired`
-            // rejects a list that was already more than a day old when this agent last heard from a
-            // server.
+            // cached list of the service's instances. The list must pass two age checks.
+            //
+            // `may_answer` applies the operator's limits, such as `max_stale`. `has_expired`
+            // rejects a list that was already a day old when we last heard from a server. It leaves
+            // out the outage itself, so that a list that was fresh when the outage began stays
+            // usable.
             let is_usable = cache.may_answer(age) && !context.has_expired(listed_at);
             let is_newer = last_age.is_none_or(|last_age| age < last_age);
             if is_usable && is_newer {
@@ -394,9 +411,10 @@ impl<'a> ClientRead<'a> {
     /// When no server has answered, tries to serve the read with the cached previous answer to the
     /// same query.
     ///
-    /// That answer was filtered by the ACL permissions that the caller had at the time. So it is
-    /// not served if the caller's current permissions are unknown. Nor is it served if the
-    /// permissions have changed since then, unless `acl.down_policy` is `allow`.
+    /// That answer was filtered by the ACL permissions that the caller had at the time, and may
+    /// show more than the caller may see today. So it is never served if the current permissions
+    /// are unknown. If they have changed, it is served only with `acl.down_policy = "allow"`, by
+    /// which the operator has chosen to allow all requests during an outage.
     fn use_last_answer(
         &mut self,
         cache: &ClientCache,

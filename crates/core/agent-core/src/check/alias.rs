@@ -109,7 +109,8 @@ enum Visit {
 /// Computes the status and output of an alias check of the service `target`.
 fn alias_result(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     if !state.services.contains_key(target) {
-        // The second argument is the node's name, which is empty for this agent's own node.
+        // The message has the form "Service X could not be found on node Y". This alias check is
+        // for a service of our own agent, and its definition names no node, so Y is left empty.
         let text = messages::alias_service_unknown(target.as_str(), "");
         return (CheckStatus::Critical, text);
     }

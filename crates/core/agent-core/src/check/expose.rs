@@ -23,12 +23,14 @@ pub(crate) struct Exposes {
     pub proxies: SortedMap<ServiceId, (ServiceId, String)>,
     /// The port of each exposed check.
     pub ports: SortedMap<CheckId, u16>,
-    /// True if a proxy or a check was added, changed or removed, so that the proxies' listener
-    /// ports must be assigned to the checks again.
+    /// A service that only its mesh proxy can reach is health-checked through that proxy, on one
+    /// port for each check. This is true if those ports must be assigned again, because a proxy or
+    /// a check was added, changed or removed.
     pub is_due: bool,
 }
 
-/// The proxy's listener for one check.
+/// The address at which a mesh proxy forwards one health check to its service. The agent probes
+/// this address, because it cannot reach the service directly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Listener {
     pub host: String,

@@ -15,11 +15,13 @@ pub struct FlapSettings {
     /// The highest penalty that a check can accumulate by changing its status. This limits how long
     /// a check still counts as flapping after it has become stable.
     pub ceiling: u32,
-    /// A check whose penalty for status changes exceeds this value counts as flapping. Its reported
-    /// status can then get worse, but not better.
+    /// A check gets `penalty` points for each change of its status, and the points decay over time.
+    /// With more points than this, the check counts as flapping. Its reported status can then get
+    /// worse, but not better.
     pub suppress: u32,
-    /// A check stops counting as flapping once its penalty has decayed to this value. Its real
-    /// status is then reported again.
+    /// A check gets penalty points for each change of its status, and the points decay over time.
+    /// Once they have fallen to this value, the check stops counting as flapping, and its real
+    /// status is reported again.
     pub reuse: u32,
 }
 
@@ -38,7 +40,9 @@ impl FlapSettings {
 /// The flap damping state of one check: the penalty that it has accumulated by changing its status.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flap {
-    /// The check's flapping penalty at `changed_at`, in thousandths of a point.
+    /// The score that measures how much the check is flapping, as of `changed_at` and multiplied by
+    /// 1000. Each change of status adds `FlapSettings::penalty` to the score, which then decays
+    /// over time.
     millipoints: u64,
     /// When the check's status last changed.
     changed_at: Duration,
@@ -109,15 +113,16 @@ fn decayed(millipoints: u64, elapsed: Duration, half_life: Duration) -> u64 {
 fn time_until(mut millipoints: u64, goal: u64, half_life: Duration) -> Duration {
     let half_life_ms = half_life.as_millis().max(1);
     let mut time_ms = 0;
-    // Add one half-life for each time that `millipoints` can be halved without falling below
-    // `goal`.
+    // `millipoints` is a check's flapping penalty, which halves in every half-life. To find out how
+    // long it takes to decay to `goal`, first count the whole half-lives.
     while millipoints > goal && millipoints / 2 >= goal && millipoints > 1 {
         millipoints /= 2;
         time_ms += half_life_ms;
     }
     if millipoints > goal {
-        // `millipoints` will reach `goal` in less than one more half-life. Within a half-life, the
-        // decay is approximated by a straight line down to half the value.
+        // The check's flapping penalty (`millipoints`) needs less than one more half-life to decay
+        // to the target value `goal`. Add that remaining time. Within a half-life, the decay is
+        // approximated by a straight line down to half the value.
         let excess = u128::from(millipoints - goal);
         time_ms += (2 * half_life_ms * excess).div_ceil(u128::from(millipoints));
     }

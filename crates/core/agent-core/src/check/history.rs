@@ -20,7 +20,8 @@ pub(crate) struct History {
     /// The number of consecutive successful results. This is only a statistic, and is separate from
     /// the count for `success_before_passing`.
     pub successes: u32,
-    /// The number of consecutive failures, counted independently of the thresholds.
+    /// The number of consecutive failed results. This is only a statistic, and is separate from the
+    /// count for `failures_before_critical`.
     pub failures: u32,
     /// How often a result has changed the status. The first result does not count.
     pub transitions: u64,
@@ -53,7 +54,9 @@ pub(crate) enum RunState {
 pub(crate) enum Inheritance {
     #[default]
     Complete,
-    /// The agent waits for its first read of the catalog, which has the checks' last statuses.
+    /// The agent has replaced a Consul agent, and waits for its first read of the catalog. The set
+    /// holds the ids of the checks whose status it does not know. It copies their statuses from the
+    /// catalog, because they would otherwise start as critical.
     AwaitsCatalog(SortedSet<CheckId>),
     /// The agent has read the catalog, but found no status there for some of its checks. The set
     /// holds the ids of those checks. The agent delays all its catalog writes until each of those
@@ -66,7 +69,7 @@ pub(crate) enum Inheritance {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastRun {
     pub began: Duration,
-    /// The delay from the due time to the start.
+    /// How long after its scheduled time this run of the check began.
     pub late: Duration,
     pub took: Duration,
     /// The status that the run reported.

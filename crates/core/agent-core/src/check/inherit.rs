@@ -24,9 +24,9 @@ use crate::timers::timer_queue::Timer;
 /// with an unknown status have run once. This is the longest delay. It equals the default timeout
 /// of a probe.
 const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
-/// When this agent replaces a Consul agent, it runs no health check until it has been up for this
-/// long. A check may connect to one of this agent's own ports, which may not be open yet right
-/// after startup.
+/// After replacing a Consul agent, this agent runs the checks with an unknown status as early as it
+/// can. It still waits until it has been up for this long, because a check may connect to one of
+/// the agent's own ports, which may not be open yet.
 const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 
 /// Called when this agent replaces a Consul agent. Collects the checks whose last status Consul's
@@ -39,6 +39,8 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
         let needs_lookup = match check.plan.run {
+            // The status of these checks must be looked up in the catalog, because Consul's agent
+            // does not save it on disk. `Run::Probe` is a check that the agent runs itself, and
             // `Run::Follow` is an alias check of another node.
             Run::Probe(_) | Run::Follow(..) => true,
             Run::Ttl(_) => !saved.contains(id),
@@ -63,7 +65,9 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         return;
     };
     let mut unknown = std::mem::take(unknown);
-    // A check that was removed, or has got a result meanwhile, needs no status from the catalog.
+    // This agent has replaced a Consul agent. The checks in `unknown` take over the statuses that
+    // the Consul agent left in the catalog, so that they do not start as critical. Skip those that
+    // have meanwhile been removed or have produced a result of their own.
     unknown.retain(|id| state.checks.get(id).is_some_and(lacks_result));
     retry_remote_aliases(state, &unknown);
 
@@ -99,7 +103,9 @@ fn retry_remote_aliases(state: &mut State, ids: &SortedSet<CheckId>) {
     }
 }
 
-/// Moves the next scheduled run of these checks to the earliest time at which probes may run.
+/// Reschedules the checks in `ids` to run as soon as possible. They do not run before the agent has
+/// been up for `FIRST_RUN_AT`, because a check may connect to a port that the agent has yet to
+/// open.
 fn run_soon(state: &mut State, ids: &SortedSet<CheckId>) {
     let earliest = state.now.max(FIRST_RUN_AT);
     for id in ids {

@@ -71,7 +71,8 @@ pub(crate) struct PersistedCheck {
     pub within_service: bool,
     /// True for the check that puts its service or node into maintenance.
     pub maintenance: bool,
-    /// The token that registered the check. It is anonymous if the check uses its service's token.
+    /// The ACL token with which the check is written to the catalog. `Caller::Anonymous` means that
+    /// the check has no token of its own, and uses the token of its service.
     #[serde(default, skip_serializing_if = "Caller::is_anonymous")]
     pub token: Caller,
 }
@@ -81,9 +82,10 @@ pub(crate) struct PersistedCheck {
 pub(crate) enum Stage {
     /// The check has not run yet.
     New,
-    /// The initial phase of a check that has no URL, address or script, and so connects to its
-    /// service's own port. The service may not be listening yet, so the check is retried rapidly,
-    /// and failures do not deregister the service.
+    /// A check that is defined with only an interval tests whether its service's port accepts
+    /// connections. It starts in this phase, in which the service may not be listening yet. So the
+    /// check is retried rapidly, and failures do not deregister the service. The phase ends with
+    /// the first success, or after one interval.
     Starting {
         /// Until this time, a failed run of the check is retried rapidly, because the service may
         /// still be starting. After that, the check runs at its normal interval.
@@ -94,8 +96,9 @@ pub(crate) enum Stage {
 }
 
 impl Check {
-    /// True if the check's definition gives an interval, but no URL, address or script. The check
-    /// then connects to its service's own address, and is retried rapidly while the service starts.
+    /// True if the check's definition gives an interval, but no URL, address or script. Such a
+    /// check tests whether its service's own port accepts connections. To notice quickly that a new
+    /// service is up, it is retried rapidly until it succeeds or its first interval has passed.
     pub fn is_eager(&self) -> bool {
         matches!(&self.plan.run, Run::Probe(probe) if probe.eager)
     }

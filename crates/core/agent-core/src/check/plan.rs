@@ -30,7 +30,7 @@ pub(crate) struct CheckPlan {
     pub run: Run,
     /// The interval as text for clients.
     pub interval: String,
-    /// The timeout as text for clients.
+    /// The check's timeout as the HTTP API shows it, in Go's duration format, such as `10s`.
     pub timeout: String,
     pub thresholds: Thresholds,
     pub output_bytes_max: usize,

@@ -37,9 +37,11 @@ const START_STEP: Duration = Duration::from_millis(250);
 /// The gap between `FIRST_RUN_WAIT_MIN` and this value is wide enough to spread out the first runs
 /// of ten thousand checks.
 const FIRST_RUN_WAIT_MAX: Duration = Duration::from_secs(8);
-/// A check with a long interval usually waits at least this long before its first run. Applications
-/// often register before they listen. A run that came too early would fail, and leave the check
-/// critical for a whole interval, which may be hours.
+/// A new check first runs at a random time within its interval. Since an interval may be hours
+/// long, the wait is capped at a random value between this constant and `FIRST_RUN_WAIT_MAX`.
+///
+/// The cap is no lower because applications often register before they listen. A run that came too
+/// early would fail, and leave the check critical until its next run.
 const FIRST_RUN_WAIT_MIN: Duration = Duration::from_secs(5);
 /// The extra bytes allowed in a check's output, beyond its configured limit. They leave room for
 /// the text that the agent puts around the target's response, such as the URL and the HTTP status.
@@ -47,16 +49,17 @@ const PROBE_TEXT_BYTES: usize = 4096;
 /// If a timer fires more than this much too late, the agent assumes that the machine was suspended.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
-/// Starts a check that was just registered, or that has a new target.
+/// Schedules the first run of a check. Call this when the check is registered, and again when the
+/// address that it probes changes, for example because its service has a new port.
 pub(crate) fn begin(state: &mut State, id: &CheckId) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
     };
     check.is_last_chance = false;
     match &check.plan.run {
-        // The check's definition gives no URL, address or script, so the check connects to the port
-        // of its service. Run the check at once. The service may still be starting, so retry
-        // failures rapidly until the check's configured interval has passed for the first time.
+        // An `eager` check is one that was defined with only an interval, and tests whether its
+        // service's port accepts connections. To notice quickly that the service is up, run the
+        // check at once, and retry failures rapidly until one interval has passed.
         Run::Probe(probe) if probe.eager => {
             check.stage = Stage::Starting {
                 until: state.now + probe.every,
@@ -80,7 +83,8 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
                 .timers
                 .set(Timer::Run(id.clone()), state.now + wait);
         }
-        // An alias check that has to read the catalog.
+        // This is an alias check of another node. It gets that node's health from the catalog, so
+        // schedule the first read now.
         Run::Follow(..) => state
             .schedule
             .timers
@@ -176,7 +180,8 @@ pub(crate) fn start_waiting(state: &mut State) {
     }
 }
 
-/// Requests the probe of a check that is due, if the limits allow it.
+/// Starts a run of a check that is due. If too many checks are running already, the check is queued
+/// until one of them finishes.
 fn start(state: &mut State, id: &CheckId) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -358,9 +363,9 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
         return;
     }
     if has_probe(check) {
-        // Run the check one last time. Setting `is_last_chance` makes `on_result` deregister the
-        // service if the next result is a failure too. If a run is already under way, `on_due`
-        // starts no new one, and the result of that run counts.
+        // The check has been critical for long enough to deregister its service. The service may
+        // have recovered since the last run, so run the check once more first. `is_last_chance`
+        // makes `on_result` deregister the service if the next result is a failure too.
         check.is_last_chance = true;
         let now = state.now;
         on_due(state, id, now);

@@ -29,7 +29,8 @@ pub(crate) struct CheckTable {
 pub(crate) struct Aliases {
     /// Alias checks, by the service that they follow.
     pub of: SortedSet<(ServiceId, CheckId)>,
-    /// Services whose alias checks must be updated; the empty id means all services.
+    /// The services whose health may have changed, so that the alias checks that mirror them must
+    /// be recomputed. The empty id stands for the node, whose health affects every alias check.
     pub due: SortedSet<ServiceId>,
 }
 

@@ -14,19 +14,24 @@ use tribune_api::push::KeysOrigin;
 pub struct HeldKeys {
     /// The names of the synced KV keys, relative to the prefix that they share.
     pub names: BTreeSet<String>,
-    /// The cluster's index when the keys in `names` were read. It is 0 if this record was saved by
-    /// an older version of Tribune, which did not store the index.
+    /// The cluster's index at the time when the node read these keys. If a later read from the same
+    /// cluster has a lower index and lacks a key, the key was lost rather than deleted.
+    ///
+    /// The value is 0 if it was saved by an older version of Tribune, which did not store the
+    /// index.
     pub index: u64,
-    /// True if at least one of the keys in `names` came from a backup. A key counts as such if it
-    /// was created before the cluster was last restored.
+    /// True if at least one of these keys was created before the cluster was last restored, and so
+    /// came from the backup. This shows that the backup covered the synced prefix. A key that is
+    /// missing after the restore is then assumed to have been deleted on purpose, rather than lost.
     #[serde(skip)]
     pub has_restored_key: bool,
     /// The cluster that the keys came from. `None` if an agent or server is too old to report it.
     pub origin: Option<KeysOrigin>,
 }
 
-/// Why a node that syncs KV keys to files refuses an update: the named key has vanished from the
-/// cluster, but may not have been deleted on purpose. The node keeps its current files.
+/// Why a node that syncs KV keys to files refuses an update and keeps its current files. The named
+/// key is missing from the cluster, and the cause may be data loss rather than a deliberate
+/// deletion.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LostKey {
     /// A key that the node has synced is missing from the latest read, but no server has confirmed

@@ -26,7 +26,8 @@ pub const ERROR_BYTES_MAX: usize = 1024;
 /// performs them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Write the new files next to the old ones, and make them durable.
+    /// Write the new content of the synced files to temporary files, and make them durable. They
+    /// are placed next to the files in use, so that a rename can later replace those atomically.
     Stage,
     /// Run the user's validation command on the new files, before they replace the old ones.
     Check,
@@ -118,7 +119,8 @@ impl Updater {
         None
     }
 
-    /// Records that the files match the update in progress, and that no reload is outstanding.
+    /// Records in the status that an update of the synced files is complete: the files hold the KV
+    /// values in `self.update`, and the program that uses the files does not need to reload them.
     fn succeed(&mut self) {
         let (version, hash) = self.update.clone();
         self.status.applied = Some(version);

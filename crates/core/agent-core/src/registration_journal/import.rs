@@ -112,7 +112,9 @@ impl Import {
 struct MergedServices {
     /// The imported services that Tribune did not have before.
     added: SortedSet<ServiceId>,
-    /// The services that were not imported again, because Tribune has deregistered them.
+    /// Tribune imports a Consul agent's services each time that it replaces that agent on a node.
+    /// These services came from an earlier import, and have since been deregistered in Tribune, so
+    /// this import skips them.
     deregistered: Vec<ServiceId>,
 }
 
@@ -145,9 +147,11 @@ fn merge_services(
     }
 }
 
-/// Imports a Consul agent's `checks` into `saved`, if they are new since the last import. Returns
-/// the ids of the checks that were imported earlier and have since been deregistered in Tribune.
-/// Those stay deregistered.
+/// Adds a Consul agent's `checks` to `saved`. Consul and Tribune may take turns on a node, so there
+/// may have been an earlier import, and only the checks that are new since then are added.
+///
+/// A check from an earlier import that was then deregistered in Tribune stays deregistered. Returns
+/// the ids of those checks, so that the caller can report them.
 fn merge_checks(
     checks: Vec<ImportedCheck>,
     added_services: &SortedSet<ServiceId>,
@@ -234,12 +238,15 @@ fn encode(saved: SavedRegistrations) -> Vec<u8> {
     let states = saved.states.into_values().map(Line::State);
     let mut bytes = Vec::new();
     write_line(&Line::Registrations(FORMAT), &mut bytes);
-    // Tell the agent to copy the last statuses of the imported checks from the catalog.
+    // Imported checks would start as critical. This record tells the Tribune agent that loads the
+    // file to take their last statuses from the catalog instead.
     write_line(&Line::InheritsStatuses(true), &mut bytes);
     for line in services.chain(checks).chain(states) {
         write_line(&line, &mut bytes);
     }
-    // Mark everything before this line as completely written.
+    // End the file with a marker which says that all bytes before it were written completely. An
+    // agent that loads the file then reports damage in those bytes as an error, instead of ignoring
+    // it as an interrupted write.
     write_line(&Line::Saved(bytes.len()), &mut bytes);
     bytes
 }

@@ -71,7 +71,8 @@ pub(crate) struct PersistedState {
 /// data directory.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    /// False if the agent has no data directory.
+    /// True if changes are saved to disk. It is false if the agent has no data directory in which
+    /// to save them.
     pub is_on: bool,
     /// The encoded lines that wait for the next save.
     lines: Vec<u8>,
@@ -147,8 +148,9 @@ pub enum RestoreError {
 
 /// The format of the file.
 const FORMAT: u32 = 1;
-/// The format number that the earliest versions of Tribune wrote. It is the older format, although
-/// its number is higher. The files differ only in how check states are encoded.
+/// The format number that the earliest versions of Tribune wrote. Although 2 is higher than the
+/// current `FORMAT`, it stands for the older format. The two differ only in how check states are
+/// encoded.
 const FORMAT_OF_FIRST_AGENTS: u32 = 2;
 /// How long a changed check status waits before it is saved to disk, so that one write can save
 /// many of them. Registrations are saved without delay.
@@ -310,7 +312,8 @@ pub(crate) fn flush(state: &mut State) {
     }
     let has_registration_changes = !journal.lines.is_empty();
     if has_registration_changes {
-        // A new registration is saved at once, even while a failed save waits for its retry.
+        // Save registrations and deregistrations at once, because API clients wait for that save.
+        // Only changes of check statuses are delayed, so that several can be saved together.
         save(state);
         return;
     }
@@ -325,8 +328,9 @@ pub(crate) fn flush(state: &mut State) {
 pub(crate) fn rewrite_now(state: &mut State) {
     if state.journal.is_on {
         state.journal.can_append = false;
-        // Count the pending rewrite of the file as an unsaved change. If the agent is stopped
-        // before the timer fires, it then still writes the file on shutdown.
+        // The next statement sets a timer for rewriting the journal file. Count that rewrite as an
+        // unsaved change, so that an agent that stops before the timer fires still writes the file
+        // on shutdown.
         state.journal.put += 1;
         state.schedule.timers.set(Timer::Persist, state.now);
     }

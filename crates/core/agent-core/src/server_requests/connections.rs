@@ -262,9 +262,10 @@ impl Connections {
                 self.failed.insert(address);
             }
             self.next_dial_at = now;
-            // Do not clear `leaderless_since` here. If the server that we have just lost had no
-            // leader, `connected` sees that from this field. It then doubles the time for which the
-            // agent tolerates a missing leader on the next server.
+            // Do not clear `leaderless_since` here, because the method `connected` reads it when
+            // the next server accepts us. If the lost server had no leader, that method doubles how
+            // long we wait for a leader before we switch servers again. The whole cluster may lack
+            // a leader, and frequent switching would not help then.
             self.wants_other_server = false;
             return ClosedConnection::Current;
         }

@@ -70,7 +70,9 @@ pub struct SentRequest {
     /// Identifies the request among all that this agent sends to the servers. A retry carries the
     /// same number as the first attempt.
     pub number: u64,
-    /// The agent needs no answer to its writes up to this number.
+    /// All of the agent's writes whose request `number` is at most this value have finished, and
+    /// will not be retried. The servers can therefore discard the results that they keep for
+    /// answering retries.
     pub answered: u64,
     /// How much longer the agent will wait for the answer.
     pub remaining: Duration,
@@ -91,7 +93,8 @@ pub enum Failure {
 /// callers, because identical blocking queries share one request.
 #[derive(Debug)]
 pub struct AnsweredRequest<W> {
-    /// All callers that share the request.
+    /// The callers that wait for this response. There can be several, because identical blocking
+    /// queries are sent to the server as a single request.
     pub callers: Vec<W>,
     /// True if the request was sent more than once. An error then does not prove that no server has
     /// carried it out.

@@ -33,7 +33,9 @@ use self::watch::{ServerState, ServerWatch};
 pub struct Ticket {
     /// The number of the request.
     number: u64,
-    /// Tells apart the callers that share the request.
+    /// Identifies one caller of the request. A request can have several callers, because identical
+    /// blocking queries are sent to the server only once, and each caller can stop waiting on its
+    /// own.
     caller: u64,
 }
 
@@ -54,7 +56,7 @@ pub struct ServerRequests<W> {
     /// Maps the encoded body of each outstanding blocking query to its key in `requests`. Callers
     /// with identical queries can thus share one request.
     blocking_queries: BTreeMap<Bytes, u64>,
-    /// The numbers of the writes that have not been answered yet.
+    /// The keys in `requests` of the writes that have not been answered yet.
     writes: BTreeSet<u64>,
     /// The last id that was handed out. One counter provides the ids for requests, for the callers
     /// that wait on them, and for the agent's polls of the server's status.
@@ -134,7 +136,8 @@ impl<W> ServerRequests<W> {
         self.connections.current().is_some()
     }
 
-    /// True if this connection gets the requests.
+    /// True if `connection` is the one on which the agent sends new requests. Other connections are
+    /// either still being opened, or stay open only until their outstanding requests are answered.
     fn is_current(&self, connection: ConnectionId) -> bool {
         self.connections.current() == Some(connection)
     }
@@ -322,9 +325,10 @@ impl<W> ServerRequests<W> {
         self.connections.set_has_leader(now, has_leader);
         if !has_leader {
             self.watch.ask_by(now + LEADERLESS_ASK_INTERVAL);
-            // The server has no leader, so fail the requests that have already waited for
-            // `server_wait`. Otherwise a request could move from server to server and wait for a
-            // leader on each one, and its client would have to sit through all those waits.
+            // The server has no leader. Fail the requests that began at least `server_wait` ago,
+            // which is how long a request may wait for a usable server. The agent switches servers
+            // when there is no leader, so a request could otherwise wait for a leader on each
+            // server in turn.
             let deadline_of_new_request = now + self.answer_wait();
             self.fail_due(deadline_of_new_request - self.server_wait);
         }
@@ -381,10 +385,13 @@ impl<W> ServerRequests<W> {
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
-        // Subtract the declined attempt from `sends`, but only if another server is still working
-        // on the request. Otherwise `refused` goes on to complete the request through `answered`.
-        // That function tests `sends > 1` to detect other attempts, so `sends` must still include
-        // this one.
+        // `sends` counts the attempts of this request that a server may have carried out. The
+        // server on `connection` has certainly not carried out its attempt, so subtract that
+        // attempt if the request stays open on another server.
+        //
+        // If no other server is left, `refused` completes the request now. That code assumes that
+        // `sends` includes the final attempt, and reports an uncertain outcome if `sends > 1`. So
+        // do not subtract in that case.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
             request.sends -= 1;
         }
@@ -551,10 +558,9 @@ impl<W> ServerRequests<W> {
     /// Returns the time at which the oldest unanswered request began. Blocking queries and streams
     /// do not count, because they have no deadline.
     ///
-    /// The time is computed by subtracting `answer_wait` from the earliest deadline. That would be
-    /// wrong for a request that has not been sent yet, whose deadline is set differently. But the
-    /// result is only used while the agent is connected to a server, and every request has been
-    /// sent by then.
+    /// Once a request has been sent, its deadline is its start time plus the fixed timeout
+    /// `answer_wait`, so the start time can be computed from the deadline. Call this only while
+    /// connected to a server, because only then have all requests been sent.
     fn oldest_begun_at(&self) -> Option<Duration> {
         let (earliest_deadline, _) = self.deadlines.first()?;
         Some(earliest_deadline.saturating_sub(self.answer_wait()))

@@ -142,7 +142,8 @@ impl ServerWatch {
     }
 
     /// Returns when the agent should next ask the server for its status. It asks at regular
-    /// intervals, and once more when its oldest request has had no answer for `SLOW_AFTER`.
+    /// intervals. It also asks as soon as a request has had no answer for `SLOW_AFTER`, to find out
+    /// quickly whether the server is gone or has no leader.
     fn ask_due(&self, oldest_began_at: Option<Duration>) -> Duration {
         let Some(began_at) = oldest_began_at else {
             return self.next_ask_at;
@@ -161,13 +162,13 @@ impl ServerWatch {
         oldest_began_at.map(|began_at| (began_at + UNFINISHED_FIRST).max(self.backoff_ends_at))
     }
 
-    /// Decides whether the agent should keep using its current server. `ServerState::Suspect` tells
-    /// the caller to try another server as well.
+    /// Decides whether the agent should keep using its current server. On `ServerState::Suspect`,
+    /// the caller keeps the connection open, but also sends its requests to another server.
     ///
-    /// While a problem lasts, this function does not return `Suspect` on every call. If the server
-    /// does not answer a status request, `Suspect` is returned only once for that request. If an
-    /// ordinary request stays unanswered, `Suspect` is returned repeatedly, but with a growing
-    /// pause in between.
+    /// Each `Suspect` makes the agent open a connection, so it is not returned on every call. An
+    /// unanswered status request causes it only once, because a server that stays silent soon
+    /// counts as `Gone`. An unanswered ordinary request causes it repeatedly, with growing pauses,
+    /// because all servers may be busy.
     pub fn judge(&mut self, now: Duration, oldest_began_at: Option<Duration>) -> ServerState {
         if let Some(pending) = &mut self.pending {
             if pending.heard_at + GONE_AFTER <= now {

@@ -78,7 +78,8 @@ impl Service {
         self.persisted.definition.enable_tag_override && !self.has_new_tags
     }
 
-    /// Uses the tags from the catalog instead of the definition's.
+    /// Replaces the service's tags with `tags`, which were read from the catalog. This is for
+    /// services with `enable_tag_override`, which lets others change the tags in the catalog.
     pub fn take_tags(&mut self, tags: Tags) {
         self.persisted.catalog_tags = Some(tags.to_vec());
         Arc::make_mut(&mut self.row).tags = Some(tags);

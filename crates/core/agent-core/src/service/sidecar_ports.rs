@@ -9,11 +9,14 @@ use crate::state::State;
 /// later searches for a free port end immediately.
 const RANGE_EXHAUSTED: i64 = i64::MAX;
 
-/// The port assignments of one registration or reload. The agent's state must not change while this
-/// value is in use.
+/// Chooses ports for the sidecar proxies in one registration or configuration reload. It remembers
+/// which ports the agent's services use, so no service may be added or removed while this value is
+/// in use.
 #[derive(Default)]
 pub(crate) struct SidecarPorts {
-    /// The ports of the definitions that are about to be registered.
+    /// The ports of services and sidecars that the same registration or reload is about to add.
+    /// They are not in the agent's state yet, so they are listed here to keep other sidecars from
+    /// getting them.
     reserved: SortedSet<i64>,
     /// How many services and running proxies use each port. They are counted when first needed.
     user_counts: Option<SortedMap<i64, usize>>,
@@ -53,7 +56,8 @@ impl SidecarPorts {
         self.search_start = first_free.unwrap_or(RANGE_EXHAUSTED);
 
         // If this sidecar was deregistered earlier, its proxy may still be listening on the old
-        // port. The sidecar may get that port back, as long as nothing else uses it.
+        // port, so that port counts as used. If that proxy is the port's only user, the sidecar may
+        // have the port back.
         let former_port = state
             .proxies
             .ports

@@ -38,7 +38,8 @@ pub const VIEW_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of ACL tokens for which a client agent keeps local copies of server data.
 pub const TOKENS_MAX: usize = 1024;
 /// A client agent drops its local copy of some server data if nobody has read the copy for this
-/// long. It does so only while a server is reachable.
+/// long. It drops no idle copies while all servers are unreachable, because it could not fetch them
+/// again.
 pub const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
 /// When the agent's cache is full, an entry that a client has used within this time is not evicted
 /// to make room for a new one.
@@ -82,9 +83,12 @@ pub struct Found {
     /// The time since the cached `content` was last known to be up to date. It is `None` while a
     /// server is streaming every change to the agent.
     pub age: Option<Duration>,
-    /// True if the agent is subscribed to changes of both the cached data and the reading token's
-    /// permissions. It is false if an overloaded server has turned either subscription away, but
-    /// stays true while the servers are merely unreachable.
+    /// True if a blocking query can wait on this cached data, instead of being sent to a server.
+    /// For that, the agent must be subscribed to changes of both the data and the reading token's
+    /// permissions.
+    ///
+    /// This is false if an overloaded server has turned either subscription away. It stays true
+    /// while no server is reachable, because the subscriptions resume when the agent reconnects.
     pub is_followed: bool,
 }
 
@@ -131,9 +135,9 @@ impl Views {
         self.paused.contains_key(topic)
     }
 
-    /// Returns two counters for detecting changes. The first increases when a token gains or loses
-    /// access to a local copy of server data. The second increases when the content of any copy
-    /// changes.
+    /// Returns two counters from which the caller can tell whether this cache must be saved to disk
+    /// again. The first increases when an ACL token gains or loses access to a cache entry. The
+    /// second increases when the data in any entry changes.
     pub fn revisions(&self) -> (u64, u64) {
         (self.grants, self.last_version)
     }
@@ -383,9 +387,11 @@ impl Views {
         }
     }
 
-    /// Stops serving the cached data for `topic` (such as a service or a key prefix) to `caller`,
-    /// who may no longer read it or does not need it. If `topic` is `None`, this applies to all
-    /// cached data.
+    /// Stops serving the cached data for `topic` (such as a service or a key prefix) to `caller`.
+    /// If `topic` is `None`, this applies to all cached data.
+    ///
+    /// Call this when a server has denied `caller` access to the data, or to undo an earlier call
+    /// to `want`.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
         let Some(token) = self.tokens.get_mut(&caller.digest()) else {
             return;
@@ -443,8 +449,9 @@ impl Views {
         }
     }
 
-    /// Removes `topic` (such as a service or a key prefix) from the cache, and keeps it from being
-    /// cached again for `PAUSE_TIME`.
+    /// Removes `topic` (such as a service or a key prefix) from the cache, because its data is too
+    /// large or a server has refused to stream it. An immediate retry would probably fail in the
+    /// same way, so the topic is not cached again for `PAUSE_TIME`.
     fn pause(&mut self, now: Duration, topic: &FeedTopic) {
         self.paused.insert(topic.clone(), now + PAUSE_TIME);
         self.remove_topic(topic);

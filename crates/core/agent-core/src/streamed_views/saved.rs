@@ -24,8 +24,9 @@ pub struct SavedViews {
 #[derive(Debug, Serialize, DeserializePositional)]
 struct SavedToken {
     id: TokenId,
-    /// Servers send the agent a stream of updates about this ACL token's permissions. This is the
-    /// stream position of the latest update. It includes a hash of the token's permissions.
+    /// How far the agent had got in the servers' stream of updates about this ACL token. A
+    /// `Position` also holds a hash of the token's ACL rules, by which the agent finds the cached
+    /// data that was fetched with the same rules.
     position: Option<Position>,
     expires_ms: Option<u64>,
     /// The age of the token's cached permissions when this record was written to disk.
@@ -53,10 +54,11 @@ impl SavedViews {
 }
 
 /// Collects the cached query data and token permissions that the agent may save across a restart.
-/// KV entries are left out.
+/// KV entries are left out, because they may contain secrets.
 ///
-/// Each item is saved with its age, which says how stale it is. For the items that a server is
-/// currently keeping up to date, `live_age` is used as the age.
+/// Each item is saved with its age. An item that a server is currently keeping up to date is only
+/// known to be as fresh as that server's last message, so it gets `live_age`, the age of that
+/// message.
 pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
     let mut tokens = Vec::new();
     for (id, token) in cache.tokens.iter() {
@@ -103,9 +105,9 @@ pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duratio
 /// When the agent saves its cache to disk, it also saves which ACL tokens may read each entry.
 /// Returns true if `token` may be saved as a reader of the entry for `topic`.
 ///
-/// This is false for KV entries. It is also false if the agent lost its subscription to the token's
-/// permissions, and the entry changed afterwards. The token may have been revoked without the agent
-/// noticing, so it must not see the newer data.
+/// This is false for KV entries, which may contain secrets and are never saved. It is also false if
+/// the agent lost its subscription to the token's permissions, and the entry changed afterwards.
+/// The token may have been revoked without the agent noticing, so it must not see the newer data.
 fn may_save_access(cache: &Views, token: &Token, topic: &FeedTopic) -> bool {
     if topic.has_keys() {
         return false;

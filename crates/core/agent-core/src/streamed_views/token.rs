@@ -25,11 +25,11 @@ pub(super) struct Token {
     /// The token's secret. It is not saved, so it is `None` after a restart until a client sends
     /// it.
     pub caller: Option<Caller>,
-    /// The stream position of the latest update that a server has sent about this ACL token's
-    /// permissions. It includes a hash of the token's ACL rules.
+    /// How far the agent has got in the servers' stream of updates about this ACL token.
     ///
-    /// The agent caches query data separately for each set of ACL rules. The hash is part of the
-    /// cache key, so this token sees only data that was fetched with the same rules.
+    /// Besides an index, a `Position` holds a hash of the token's ACL rules. The agent caches data
+    /// separately for each such hash, so this token sees only data that was fetched with the same
+    /// rules.
     pub position: Option<Position>,
     pub expires_ms: Option<u64>,
     /// The state of the agent's subscription to changes of this token's permissions.
@@ -74,8 +74,9 @@ impl Token {
         let Some(changed_at) = view.changed_at else {
             return true;
         };
-        // A token that was loaded from disk (`caller` is `None`) has not been verified since the
-        // restart. So it must not see data that has changed since then.
+        // At this point, we know that the cached data has changed since the agent started. A token
+        // that was loaded from disk (`caller` is `None`) was last verified before that start, and
+        // may have been revoked since. So it must not see the changed data.
         let is_from_disk = self.caller.is_none();
         !is_from_disk && changed_at <= self.stream.confirmed.at + LOSS_TIME_MAX
     }

@@ -27,7 +27,8 @@ pub struct Content {
     /// The index of the Raft log entry up to which the cached `rows` include all changes.
     ///
     /// Do not compare it with the indexes in `self.index` and `self.position`. Those are the
-    /// numbers that API clients see, which are a Raft index plus the cluster's `index_base`.
+    /// numbers that API clients see. They include an offset, which keeps them from going backwards
+    /// when a backup is restored.
     pub at: LogIndex,
     /// The position in the Raft log at which this struct's `rows` or `index` field last changed.
     pub changed_at: LogIndex,
@@ -54,7 +55,8 @@ impl Content {
 /// them to other agents while no server is reachable.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct SealedRows {
-    /// The server's statement about `rows`: their hash, their index and the time.
+    /// The data that a server has signed, so that other agents can verify `rows`. It holds a hash
+    /// of the rows, their blocking-query index, and a time at which they were known to be current.
     pub seal: Seal,
     /// A server's signature over the field `seal`, which contains a hash of the service instances
     /// in `rows`. During a server outage, this agent passes the instances on to other agents. The
@@ -64,8 +66,8 @@ pub struct SealedRows {
 }
 
 impl SealedRows {
-    /// Returns a key that orders signed instance lists of one service by age. The newest list has
-    /// the highest key.
+    /// Returns a sort key for choosing the most recent of several lists of the same service's
+    /// instances. The newest list has the highest key.
     pub fn recency(&self) -> (Index, u64) {
         (self.seal.index, self.seal.at_ms)
     }
@@ -79,8 +81,9 @@ impl SealedRows {
             index: self.seal.index,
             is_filtered: filter.is_filtered(),
         };
-        // The server's signed statement about these instances does not include a position in the
-        // Raft log. So the field `Content::at`, which would hold that position, keeps its default.
+        // `Content::at` would hold the Raft log position at which these instances were read. We
+        // know only their blocking-query index (`index`), which is a different number, so `at`
+        // keeps its default.
         let content = Content {
             rows: rows.into(),
             index,
@@ -124,8 +127,9 @@ pub(super) struct Stream {
     pub is_started: bool,
     /// True while the stream is connected, so that the server sends the agent every update.
     pub is_live: bool,
-    /// True if a server was too busy to serve this stream. It is reset when the next update
-    /// arrives.
+    /// True if a server was too busy to accept the agent's subscription to these updates. Blocking
+    /// queries then go to a server, instead of waiting on cached data that would not change. The
+    /// flag is cleared when the next update arrives.
     pub is_delayed: bool,
     pub confirmed: Confirmation,
 }
@@ -152,8 +156,9 @@ impl Stream {
 pub(super) struct TopicView {
     /// The cached data, or `None` until a server has sent the first full snapshot of it.
     pub content: Option<Content>,
-    /// If this cache entry is for a service: the most recent list of its instances that came with a
-    /// server's signature.
+    /// If this cache entry is for a service, this is the newest list of its instances that a server
+    /// has signed. The agent gives the list to other agents during a server outage, and the
+    /// signature lets them verify it.
     pub sealed: Option<SealedRows>,
     pub stream: Stream,
     /// A number that changes whenever the cached data does. No two `TopicView`s with data have the
@@ -242,15 +247,16 @@ impl TopicView {
         has_changed
     }
 
-    /// Stores a server's signed hash of a service's instances (`seal` and `signature`), together
-    /// with the cached instances. Does nothing if the cached instances are not at `seal.index`, or
-    /// if ACLs have hidden some of them.
+    /// Stores a server's signed hash of all instances of a service (`seal` and `signature`),
+    /// together with the cached instances. During an outage, the agent hands the instances to other
+    /// agents, which verify them against the hash.
+    ///
+    /// Does nothing if the cached instances would fail that verification, because they are from
+    /// another index or because ACLs have hidden some of them.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        // A server has signed `seal`, which holds a hash of all the service's instances at
-        // `seal.index`. Other agents use the hash to verify the instances that we give them during
-        // an outage. So store it only if our cached instances match: they must be at that index,
-        // and ACLs must have hidden none of them. We check this ourselves, because a lagging server
-        // may not know that ACLs have filtered our list.
+        // `seal` holds a server's hash of all the service's instances at `seal.index`. Our cached
+        // instances match that hash only if they are at the same index, and ACLs have hidden none
+        // of them.
         let unfiltered_index = TopicIndex {
             index: seal.index,
             is_filtered: false,

@@ -13,15 +13,18 @@ use tribune_state::ids::CheckId;
 /// The limits on how many probes run at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbesMax {
-    /// How many network probes may run concurrently, counting only checks whose last run took less
-    /// than `SLOW`. The default allows more than a thousand probes a second, even if each takes a
-    /// second.
+    /// How many quick network checks may run concurrently. A check is quick if its last run took
+    /// less than `SLOW`. Slower checks count against the limit `slow` instead, so that they cannot
+    /// hold up the quick ones.
     pub quick: usize,
     /// The limit on concurrent runs of slow network checks. A check is slow if its last run took
     /// `SLOW` or longer. Slow script and Docker checks have a separate limit of the same size.
     pub slow: usize,
-    /// How many script and Docker checks may run concurrently, counting only those whose last run
-    /// took less than `SLOW`. More processes would only slow each other down.
+    /// How many script and Docker checks may run concurrently. The limit is low, because each of
+    /// them starts a process.
+    ///
+    /// A check whose last run took `SLOW` or longer counts against the limit `slow` instead, so
+    /// that hanging scripts cannot hold up the others.
     pub programs: usize,
 }
 
@@ -49,7 +52,9 @@ impl ProbesMax {
 /// concurrency limit, so that they cannot hold up quick ones.
 pub const SLOW: Duration = Duration::from_secs(1);
 
-/// A class of probes that share a limit. The derived order makes quick probes start first.
+/// Selects the concurrency limit that applies to a run of a health check. A check is slow if its
+/// last run took `SLOW` or longer. Waiting checks start in the derived sort order of this type, so
+/// slow ones come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProbeClass {
     pub is_slow: bool,

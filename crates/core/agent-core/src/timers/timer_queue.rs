@@ -18,7 +18,9 @@ pub(crate) enum Timer {
     /// A frequent timer that triggers no work. If it fires much too late, the agent concludes that
     /// the machine was suspended.
     SuspendCheck,
-    /// It is time to write a check's changed output to the catalog.
+    /// It is time to write a check's changed output to the catalog. If only the output has changed
+    /// and not the status, that write is delayed by `check_update_interval`, so that not every run
+    /// causes a Raft write.
     Output(CheckId),
     /// It is time for an alias check to read the health of the other node that it mirrors.
     Follow(CheckId),
