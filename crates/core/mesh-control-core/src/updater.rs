@@ -24,8 +24,9 @@ use crate::subscriptions::{
 
 /// The fixed memory cost of keeping one proxy up to date, which covers a task and its queues.
 const FIXED_BYTES: usize = 8 << 10;
-/// How many copies of a proxy's configuration the memory estimate allows for. `ProxyUpdater` keeps
-/// two, a few more may be queued for a slow client, and the client has one too.
+/// The agent's memory estimate for one proxy counts the size of the proxy's configuration this many
+/// times. `ProxyUpdater` itself keeps two copies of the configuration. The rest is an allowance for
+/// other copies, such as those that wait to be sent to a slow proxy.
 const CONFIG_COPIES: usize = 8;
 /// The least memory that a `ProxyUpdater` needs once it has computed its proxy's configuration.
 /// This much is reserved before a `ProxyUpdater` starts.
@@ -44,16 +45,15 @@ pub struct ProxyUpdater {
     facts: AgentFacts,
     subscriptions: Subscriptions,
     failover: FailoverOrder,
-    /// The newest computed configuration of the proxy. Two adjustments are made only to the copy
-    /// that is sent: failover targets are sorted, and a deregistered proxy's inbound ports are
-    /// closed.
+    /// The newest configuration that was computed for the proxy. `send_plan` adjusts a clone of it
+    /// to the current situation before sending, so it may differ from what the proxy has received.
     plan: Option<Plan>,
     /// The last configuration that was sent to the proxy. Its version number is left out, so that
     /// it can be compared with a newly computed one.
     sent_plan: Option<Plan>,
-    /// True while the ACL token with which the proxy connected counts as revoked, whatever
-    /// permissions it has. This happens, for example, if the proxy used the agent's default token,
-    /// and that token has been replaced.
+    /// True while the proxy's ACL token must be treated as revoked, even though it may still be
+    /// valid. For example, the proxy connected with the agent's default token, and an operator has
+    /// since replaced that token with one that lacks permission for the proxy's service.
     is_token_withdrawn: bool,
     has_announced_revocation: bool,
     has_announced_deregistration: bool,
@@ -71,8 +71,8 @@ pub struct ProxyUpdater {
 /// the memory budget. Meanwhile, the proxy gets only intentions and certificates.
 struct Shortage {
     error: OverBudget,
-    /// When to try again to compute the proxy's complete configuration, or `None` while that
-    /// attempt is in progress.
+    /// The proxy's full configuration did not fit into the agent's memory budget. This is the time
+    /// at which the agent next tries to compute it, or `None` while that attempt is in progress.
     retry_at_s: Option<u64>,
 }
 
@@ -90,16 +90,19 @@ pub struct UpdaterStatus {
     /// increments it.
     pub version: u64,
     pub is_deregistered: bool,
-    /// True while the proxy's token lacks `service:write` on the proxy's service, or counts as
-    /// revoked for another reason.
+    /// True while the agent does not accept the proxy's ACL token, for example because the token
+    /// was deleted or lacks `service:write` on the proxy's service. The proxy then gets no new
+    /// routes, instances or certificates.
     pub is_revoked: bool,
     /// Why the agent cannot compute an up-to-date configuration for the proxy.
     pub problem: Option<String>,
     /// The latest expiry time among the certificates that the proxy has received, or 0 if it has
-    /// received none.
+    /// received none. The proxy can accept connections until then, so the agent must keep sending
+    /// it intentions even if its ACL token is revoked.
     pub certificate_end_s: u64,
-    /// The services whose certificates the proxy presents. While the proxy's token is revoked, this
-    /// list is not updated, and keeps its last value from before the revocation.
+    /// The services whose certificates the proxy presents. The list is kept when the proxy's ACL
+    /// token is revoked, because the proxy may still accept calls for these services, and the agent
+    /// must go on sending it their intentions.
     pub services: Vec<String>,
     /// The services that the proxy is configured to use, but for which its token lacks permission.
     pub forbidden: Vec<String>,
@@ -200,9 +203,12 @@ impl ProxyUpdater {
         self.status.is_revoked || !self.status.forbidden.is_empty()
     }
 
-    /// Returns true if updates can stop, because the token is revoked and the proxy never had a
-    /// certificate. A proxy that has had one still needs new intentions, since its connections may
-    /// stay open even after the certificate expires.
+    /// Returns true if the agent can stop sending updates to the proxy. That is the case if the
+    /// proxy's ACL token is revoked and the proxy never got a certificate, so that it cannot have
+    /// any connections.
+    ///
+    /// A proxy that has had a certificate may still have open connections, which must obey new
+    /// intentions. The agent reads those intentions with its own token.
     fn has_ended(&self) -> bool {
         let has_had_certificate = self.status.certificate_end_s > 0;
         self.status.is_revoked && !has_had_certificate
@@ -220,15 +226,19 @@ impl ProxyUpdater {
         self.retry_at_s().is_some()
     }
 
-    /// Reserves memory for `effects`, which the last call of `step` returned. `is_running` is true
-    /// if the client has received a configuration before, on this connection or an earlier one.
+    /// Reserves the memory that the agent needs to keep this proxy up to date. Call this after each
+    /// `step`, and pass the `effects` that `step` returned, which include the updates to send.
+    /// `is_running` is true if the proxy has received a configuration before, even on an earlier
+    /// connection.
     ///
-    /// If memory is short, a running proxy that accepts calls must still learn of new intentions.
-    /// Its `effects` are replaced with smaller ones, which carry only intentions and certificates.
+    /// If memory is short, a proxy that is running and has inbound listeners must still get new
+    /// intentions, or it could let in a caller that has been denied. So its updates in `effects`
+    /// are replaced with smaller ones, which carry only intentions and certificates.
     ///
     /// # Errors
-    /// Fails if memory is short for any other client. The caller must then stop serving that
-    /// client.
+    /// Fails if memory is short and the proxy enforces no intentions, because it is not running
+    /// yet, is an ingress gateway, or is only an xDS client without a sidecar. The caller must then
+    /// stop serving it.
     pub fn fit(
         &mut self,
         effects: &mut Vec<Effect>,
@@ -250,8 +260,9 @@ impl ProxyUpdater {
             self.cut_down_to_intentions(effects, error, now_s);
         }
 
-        // The agent's memory budget is used up, but the proxy must still receive new intentions. So
-        // reserve the memory with `overdraw`, which unlike `resize` may exceed the budget.
+        // The agent's memory budget is used up, but the proxy must still receive new intentions.
+        // `overdraw` lets us exceed the budget by a quarter. If even that is not enough, tell the
+        // proxy to deny all callers, which is safer than leaving it with outdated intentions.
         let has_room = memory.overdraw(self.bytes());
         if !has_room {
             self.deny_all_callers(effects, memory);
@@ -259,8 +270,9 @@ impl ProxyUpdater {
         Ok(())
     }
 
-    /// Replaces the proxy's complete configuration in `effects` with only its inbound part, which
-    /// carries the intentions.
+    /// Handles a proxy whose full configuration does not fit into the agent's memory budget.
+    /// Replaces that configuration in `effects` with a smaller one that has only the inbound
+    /// listeners, so that the proxy still learns of new intentions.
     fn cut_down_to_intentions(&mut self, effects: &mut Vec<Effect>, error: OverBudget, now_s: u64) {
         effects.retain(|effect| {
             !matches!(effect, Effect::Send(Update::Plan(_) | Update::Instances(_)))
@@ -555,9 +567,10 @@ impl ProxyUpdater {
         }
     }
 
-    /// Keeps a proxy's intentions up to date after the proxy's ACL token has been revoked, by
-    /// reading them with the agent's own token. The rest of the proxy's configuration is not
-    /// updated.
+    /// Updates the intentions of a proxy whose ACL token has been revoked. The proxy may still be
+    /// serving connections, and must stop callers that a new intention denies. So the agent reads
+    /// the intentions with its own token. It updates nothing else, because the proxy has lost its
+    /// permission to read its configuration.
     ///
     /// Returns the services whose intentions the agent's token is not allowed to read. Returns
     /// `None` if nothing was computed, either because the proxy accepts no calls from other
@@ -588,23 +601,24 @@ impl ProxyUpdater {
             forbidden,
         } = planner.of_callers(proxy, &self.status.services, &permissions)?;
         match &mut self.plan {
-            // We are updating only the proxy's intentions, and `new_plan` holds the new ones. Merge
-            // them into the existing configuration `plan`, instead of replacing it, in two cases:
+            // `new_plan` holds only the proxy's new intentions. Copy them into the stored
+            // configuration `plan` if `plan` has anything that `new_plan` lacks and the proxy still
+            // needs. That can be:
             //
-            // - `plan` has more than intentions, such as upstreams, which the proxy must keep.
-            // - The agent's token may not read the intentions of some services, listed in
-            //   `forbidden`. Those services must keep their old intentions.
+            // - Settings other than intentions, such as upstreams.
+            // - The old intentions of the services in `forbidden`, whose new intentions the agent's
+            //   token may not read.
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new_plan, &forbidden)
             }
-            // The agent's token is not allowed to read the intentions of some services, and there
-            // is no previous configuration to take them from. Send nothing, because the proxy would
-            // deny all callers of any service that is missing from the update.
+            // The agent's token may not read the intentions of some of the proxy's services, and
+            // the agent has no older ones stored. Send no update, so that the proxy keeps the
+            // intentions that it already has. An update without those services would make the proxy
+            // deny all their callers.
             None if !forbidden.is_empty() => {}
-            // We are updating only the proxy's intentions, and `new_plan` has those of all its
-            // services. Either no configuration is stored for the proxy, or the stored one is
-            // itself just a set of intentions. So `new_plan` can replace it without losing
-            // anything.
+            // The agent has stored either no configuration for the proxy, or one that holds only
+            // intentions. `new_plan` holds all the current intentions, so it can replace the stored
+            // value without losing anything.
             _ => self.plan = Some(new_plan),
         }
         Some(forbidden)
@@ -637,10 +651,10 @@ impl ProxyUpdater {
     /// configuration refers to.
     fn want_certificates_and_instances(&mut self) {
         let Some(plan) = &self.plan else { return };
-        // The agent normally sends a proxy its whole configuration. It sends only the intentions
-        // (`is_partial`) if the proxy's ACL token was revoked, or if the agent is short of memory.
-        // In the first case, the proxy must get no more certificates, so return without subscribing
-        // to them. In the second case, it still gets them.
+        // A configuration that holds only intentions (`is_partial`) has two possible causes. If the
+        // agent is short of memory, the proxy still needs certificates, so continue. Otherwise, the
+        // configuration dates from a time when the proxy's ACL token was revoked. Request no
+        // certificates for it, and wait until a full configuration has been computed.
         let is_left_from_revocation = plan.is_partial && self.shortage.is_none();
         if is_left_from_revocation {
             return;

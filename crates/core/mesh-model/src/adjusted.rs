@@ -5,8 +5,10 @@ use crate::plan::{DURATION_S_MAX, RETRIES_MAX, RING_SIZE_MAX};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// Returns a warning for each field within `root` whose value proxies replace with another one.
-/// `path` is the prefix of the field paths in the warnings.
+/// Returns a warning for each setting within `root` that proxies cannot apply as written. For
+/// example, if a number is out of range, proxies use the nearest allowed value instead.
+///
+/// Each warning names its setting by a path that starts with `path`.
 pub(crate) fn find(root: &dyn Field, path: &str) -> Vec<String> {
     let mut warnings = Vec::new();
     root.visit_fields(path, &mut |field_path, key, field| {
@@ -17,7 +19,8 @@ pub(crate) fn find(root: &dyn Field, path: &str) -> Vec<String> {
     warnings
 }
 
-/// Returns a warning if proxies do not use the value of this field as it is.
+/// Checks one setting, `field`, whose JSON key is `name`. If proxies do not support its value and
+/// use a different one, such as the allowed maximum, returns a warning that tells the user so.
 fn warning_for(path: &str, name: &str, field: &dyn Field) -> Option<String> {
     let json = || field.encode(DurationForm::Nanos);
     if let Some((min, max)) = bounds(name) {

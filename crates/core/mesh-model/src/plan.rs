@@ -41,13 +41,17 @@ pub const RETRY_ON_RESET: u64 = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// The version of this proxy configuration. The proxy reports it to its agent after applying
-    /// the configuration. It is 0 if nobody waits for that report.
+    /// The version of this proxy configuration. After applying the configuration, the proxy reports
+    /// this number to its agent, which thereby knows that the proxy is up to date. The value 0
+    /// means that the configuration has no version number.
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: u64,
-    /// True if this proxy configuration contains only the inbound listeners. The agent sends a
-    /// partial configuration if the proxy's token is revoked, or if the agent is short of memory.
-    /// The proxy then applies the new intentions, and keeps the rest of its current configuration.
+    /// True if this configuration is only an update of the proxy's intentions. The proxy applies
+    /// them, and keeps all its other settings.
+    ///
+    /// The agent sends this kind of update when it cannot send a full configuration, because it is
+    /// short of memory or the proxy's ACL token is revoked. The proxy may still be serving
+    /// connections then, and must stop callers that a new intention denies.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_partial: bool,
     /// True while the proxy is deregistered from its agent. The proxy then stops accepting incoming
@@ -110,8 +114,9 @@ pub struct EnvoySettings {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DirectRoutes {
     pub routes: Vec<Route>,
-    /// Indexes into `Plan::targets`, which lists the groups of instances that the client can call.
-    /// The called service's own instances come first, followed by the groups that it fails over to.
+    /// Where an xDS client without a sidecar sends a request for a service, unless a route diverts
+    /// the request to a different service. The first item is the preferred group of instances, and
+    /// the later items are its failover groups. Each item is an index into `Plan::targets`.
     pub own_targets: Vec<usize>,
 }
 
@@ -136,7 +141,8 @@ pub enum Role {
     /// Accepts calls from other services over mutual TLS, and enforces intentions on them.
     #[default]
     Inbound,
-    /// Accepts the local application's calls to another service.
+    /// A listener for outgoing calls. The application behind a sidecar connects to this listener in
+    /// order to call another service.
     Upstream,
     /// Accepts calls from outside the mesh, on an ingress gateway.
     Ingress,
@@ -153,8 +159,9 @@ pub enum Role {
 #[serde(deny_unknown_fields)]
 pub struct Site {
     pub service: String,
-    /// The prefix of the TLS server name (SNI) that a caller sends to reach this service on the
-    /// listener.
+    /// A terminating gateway has several services behind one listener, and callers select one by
+    /// its TLS server name (SNI). This field holds this service's name without its last part, the
+    /// mesh's trust domain.
     pub server_name: String,
     pub protocol: Protocol,
     #[serde(skip)]
@@ -272,7 +279,8 @@ pub struct Source {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SourceKind {
-    /// A fixed address: that of the local application behind a sidecar.
+    /// The proxy connects to a fixed `host:port`, instead of to instances from the catalog. A
+    /// sidecar uses this to reach its own application.
     #[default]
     Address,
     Mesh,
@@ -294,20 +302,20 @@ impl Plan {
     /// Prepares this configuration for an older proxy, which understands format versions only up to
     /// `format`. Removes the parts that the proxy would reject.
     ///
-    /// Do not send an older proxy a configuration that holds only intentions (`is_partial`) unless
-    /// its format has that flag. This method leaves the flag set, because without it the proxy
-    /// would mistake the intentions for its whole configuration. `Update::adapted_to` replaces such
-    /// a configuration with a warning.
+    /// This method cannot make an update that holds only intentions (`is_partial`) readable for a
+    /// proxy that does not know that flag. With the flag cleared, the proxy would mistake the
+    /// intentions for its whole configuration. `Update::adapted_to` handles that case, by sending
+    /// the proxy a warning instead of the update.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            // A deregistered proxy should drain: close its ports, but keep serving open
-            // connections. Proxies whose configuration format is older than version 3 cannot drain,
-            // so let them keep their ports open.
+            // The draining flags tell a deregistered proxy to close its ports but keep serving its
+            // open connections. A proxy that supports only format 1 or 2 does not know these flags,
+            // and would reject the configuration. So clear them, which leaves that proxy's ports
+            // open.
             //
-            // Do not close the ports by removing the listeners from the configuration. The
-            // listeners hold the intentions, so later changes to intentions would not be applied to
-            // the open connections.
+            // Removing the listeners would close the ports, but the listeners also hold the
+            // intentions. The open connections would then miss later changes to intentions.
             self.set_draining(false);
             for listener in &mut self.listeners {
                 for site in &mut listener.sites {
@@ -338,9 +346,10 @@ impl Plan {
     /// Copies the intentions and the protocol of each inbound service from the configuration `new`.
     /// The protocol is included because intentions on HTTP requests depend on it.
     ///
-    /// If a service is missing from `new`, all its callers are denied. The exception is a service
-    /// listed in `unknown`, whose intentions the agent's token may not read. It keeps its current
-    /// ones.
+    /// `unknown` lists the services that are missing from `new` only because the agent's token may
+    /// not read their intentions. Nothing shows that their intentions have changed, so they keep
+    /// the current ones. Any other service that is missing from `new` no longer belongs to the
+    /// proxy, so all its callers are denied.
     pub fn take_intentions(&mut self, new: &Plan, unknown: &[String]) {
         for site in inbound_sites_mut(&mut self.listeners) {
             let new_site =

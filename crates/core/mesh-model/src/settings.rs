@@ -48,8 +48,9 @@ objects! {
         pub extra_stats_sinks_json: String = "envoy_extra_stats_sinks_json" [OnlyEnvoy],
         pub extra_clusters_json: String = "envoy_extra_static_clusters_json" [OnlyEnvoy],
         pub extra_listeners_json: String = "envoy_extra_static_listeners_json" [OnlyEnvoy],
-        /// A custom Envoy listener may restrict access in ways that Tribune cannot enforce, so a
-        /// proxy with this setting denies all callers.
+        /// Consul's setting for replacing Envoy's inbound listener with a custom one. Tribune never
+        /// installs the custom listener. Since that listener might have restricted access, a proxy
+        /// that has this setting denies all callers, to be safe.
         pub public_listener_json: Opaque = "envoy_public_listener_json" [NoEffect],
     }
 
@@ -105,8 +106,10 @@ impl ProxySettings {
 
         let mut config: ProxyConfig = findings.decode(other_keys, "Config");
         config.protocol = findings.protocol(&config.protocol, "Config.protocol");
-        // `Findings::add_marked` records the settings that only Envoy applies, but skips zero
-        // values as unset. An idle timeout of zero is a real setting, so record it here.
+        // Users get a warning if they set an option that only Envoy applies, and
+        // `findings.only_for_envoy` collects those options. The decoding above has added most of
+        // them, but it treats zero as unset. An idle timeout of zero is a real setting, so add it
+        // here.
         if config.local_idle_timeout_ms == Some(0) {
             findings
                 .only_for_envoy

@@ -16,8 +16,9 @@ pub fn of_field<T: Field>(field: &T) -> usize {
     size_of::<T>() + field.heap_bytes()
 }
 
-/// Counts the strings, numbers, lists and objects in a JSON document without parsing it. An empty
-/// list or object counts twice.
+/// Estimates the number of strings, numbers, lists and objects in a JSON document without parsing
+/// it. The result may be too high, because the scan assumes that each list or object has at least
+/// one element.
 pub fn count_values(json: &[u8]) -> usize {
     // The document is one value. Every other value follows an opening bracket or a comma.
     let mut count = 1;

@@ -15,7 +15,7 @@ use crate::plan::{Plan, Source};
 /// While an agent has no updates for a proxy, it sends an empty line this often.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Tells an operator what it means for a proxy that its token is no longer valid.
+/// The warning that an operator sees for a proxy whose ACL token is no longer valid.
 pub const REVOKED_WARNING: &str = "its token has expired, was deleted, or has lost its permission, \
     so it gets new intentions, but no new routes, instances or certificates";
 
@@ -124,8 +124,9 @@ pub enum Report {
     /// The proxy has applied the configuration with this version number, but a part of it does not
     /// work. The string gives the reason.
     AppliedInPart(u64, String),
-    /// The calls since the last report, including latencies and failures. An agent of an earlier
-    /// version refuses this report with status 400.
+    /// The proxy's statistics about the calls since its last report, including latencies and
+    /// failures. An agent that runs an older version of Tribune rejects this message with status
+    /// 400, and the proxy then sends `Report::Calls` instead.
     Traffic(Box<CallReport>),
     /// A heartbeat from the proxy, with the version number of its current configuration. After the
     /// first heartbeat, the agent expects one every [`ALIVE_INTERVAL_S`] seconds. Agents that run
@@ -202,8 +203,9 @@ impl fmt::Display for ProxyState {
 
 /// One xDS stream of an agent, as `/v1/agent/xds` lists it.
 ///
-/// A response about a single proxy may have one extra item with an empty `address`. That item is
-/// not a stream, and only carries the proxy's `state`.
+/// This type also reports a problem that the agent has found with a proxy. When asked about that
+/// proxy, the agent lists its streams, and appends one item that has an empty `address` and
+/// describes the problem in `state`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct XdsClient {
@@ -215,7 +217,9 @@ pub struct XdsClient {
     pub is_proxy: bool,
     /// The number of xDS responses that the agent has sent to this client.
     pub updates: u64,
-    /// The reason why the agent cannot complete this client's configuration yet.
+    /// What the agent is still waiting for before it can send the xDS client a complete
+    /// configuration, for example an answer from the servers. Empty if the configuration is
+    /// complete.
     pub waits_for: String,
     /// Reasons why the client's calls may fail even though it has its configuration.
     pub warnings: Vec<String>,

@@ -88,9 +88,10 @@ pub enum Reporting {
     Silent,
 }
 
-/// Corrects the `reported` cause of failed TCP connections between two services. Older versions of
-/// the proxy do not say why a connection failed, so the cause is inferred from the kind of error
-/// and from `verdict`, the decision of the intentions.
+/// Returns the most likely cause of failed TCP connections between two services. `reported` is the
+/// cause in the proxies' traffic statistics, and `verdict` says whether intentions allow the
+/// connections. Older versions of the proxy record too little detail, so `reported` can be
+/// misleading for them.
 ///
 /// Returns `None` if the connections were closed because an intention denies them, which does not
 /// count as a failure.

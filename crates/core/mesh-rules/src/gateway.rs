@@ -65,7 +65,8 @@ fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> 
 /// services in the mesh. For a terminating gateway, they are the services outside it.
 pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String> {
     let services = || catalog.iter().map(|instance| &instance.service);
-    // `connect_destination` returns names in lower case.
+    // Collect the names of the services that are in the mesh. These names are in lower case, so the
+    // search at the end of this function must use lower case too.
     let mut in_mesh: Vec<_> = services()
         .filter_map(|row| Some(row.connect_destination()?.to_string()))
         .collect();
@@ -225,8 +226,7 @@ pub fn services<E>(
     let mut services = Vec::new();
     if row.kind == kind::INGRESS {
         // Collect the services that the gateway's configuration entry lists by name, on any of its
-        // listeners (`row.links`). Below, a listener with the wildcard `*` includes these services
-        // even if their protocol differs from the listener's.
+        // listeners. The loop below compares protocols only for services that are not in this set.
         let named_in_entry = row
             .links
             .iter()

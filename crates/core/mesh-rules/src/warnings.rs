@@ -31,7 +31,8 @@ pub const ONLY_ENVOY: &str = "Envoy obeys these settings, but Tribune's own prox
 /// The start of the warning for settings that only the built-in proxy applies.
 pub const ONLY_OWN_PROXY: &str = "Tribune's own proxy obeys these settings, but Envoy does not";
 
-/// A warning about settings, classified by the proxies that it concerns.
+/// A warning about unsupported settings. The variant says whether every user needs the warning, or
+/// only users of Tribune's built-in proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Warning {
     General(String),
@@ -48,9 +49,12 @@ impl Warning {
     }
 }
 
-/// Returns all warnings for a user who writes a configuration entry. [`of_entry`] supplies those
-/// about unsupported settings. The others cover settings that Envoy ignores, fields that have no
-/// effect, and a missing `SNI` in a terminating gateway.
+/// Returns all warnings to show to a user who writes the configuration entry `entry`. They cover:
+///
+/// - Settings that Tribune or its built-in proxy does not support (see [`of_entry`]).
+/// - Settings that the built-in proxy applies, but Envoy ignores.
+/// - Fields that have no effect because of the entry's other fields.
+/// - Services of a terminating gateway that have a `CAFile` but no `SNI`.
 pub fn for_writer(entry: &Entry) -> Vec<String> {
     let mut warnings = of_entry(entry);
     warnings.extend(of_own_proxy_settings(entry));
@@ -323,7 +327,9 @@ fn missing_feature(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// Adds findings for the fields that Tribune supports only with some of their values.
+/// Checks the fields of `entry` for which Tribune supports only some values, such as the proxy
+/// mode. Each field that has an unsupported value is recorded in `findings`, which later becomes
+/// warnings for the user.
 fn add_unsupported_values(entry: &Entry, findings: &mut Findings) {
     match entry {
         Entry::ServiceDefaults(entry) => {
@@ -522,7 +528,8 @@ fn applies_to_kind(key: &str, kind: ProxyKind) -> bool {
     }
 }
 
-/// Turns findings into warnings for the user.
+/// Formats the warnings for the user. `findings` lists the settings of an entry or a proxy that
+/// were found to be invalid, unsupported or out of range.
 fn to_warnings(findings: &Findings) -> Vec<Warning> {
     let adjusted = findings.adjusted.iter().cloned();
     let mut warnings: Vec<Warning> = adjusted.map(Warning::General).collect();

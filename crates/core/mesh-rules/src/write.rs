@@ -52,10 +52,12 @@ pub enum EntryWrite {
 }
 
 impl EntryWrite {
-    /// For a check-and-set write, returns the key of the entry and the index that it must have.
+    /// For a check-and-set write, returns the key of the entry and the `ModifyIndex` that the
+    /// client expects the entry to have.
     ///
-    /// The index is mutable so that a secondary datacenter can replace its own index with the
-    /// primary's before it forwards the write.
+    /// The index is returned as a mutable reference for the sake of secondary datacenters, which
+    /// forward writes to the primary. Each datacenter has its own Raft indexes, so the secondary
+    /// must first translate the client's index into the index that the entry has in the primary.
     pub fn condition(&mut self) -> Option<(EntryKey, &mut u64)> {
         match self {
             EntryWrite::Put {
@@ -290,7 +292,8 @@ fn destination(
     })
 }
 
-/// Returns the command that assigns virtual addresses to `service`, and removes them from others.
+/// Returns the command that assigns the virtual `addresses` to `service`. Any other service that
+/// has one of these addresses loses it.
 fn assign_addresses(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCommand {
     let mut command = empty_command(entries);
     for other in entries.list(kind::MANUAL_ADDRESSES) {
@@ -322,8 +325,12 @@ fn store_addresses(command: &mut EntryCommand, service: &str, addresses: Vec<Str
     }
 }
 
-/// Checks everything that depends on a changed entry, whose kind is `changed_kind`. Returns the
-/// services whose discovery chains are too large to be checked.
+/// Checks that the discovery chains, gateways and intentions which depend on a changed entry are
+/// still valid. `changed_kind` and `name` identify that entry.
+///
+/// A discovery chain that exceeds the size limit cannot be checked, and causes no error here.
+/// Instead, the names of the services with oversized chains are returned, and the caller decides
+/// whether to reject the change.
 ///
 /// # Errors
 /// Fails if a discovery chain, a gateway or an intention is no longer valid.

@@ -42,9 +42,10 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 /// The gossip tag of a server that has `serve_consul_agents` enabled, and so is willing to act as a
 /// server for Consul's client agents.
 ///
-/// If several Tribune clusters share a gossip pool, only one of them may do that. The tag's value
-/// gives the priority of the server's cluster, and the highest priority wins. For the format, see
-/// [`crate::cluster_identity::ClaimTag`].
+/// If several Tribune clusters share a gossip pool, Consul's agents must use only one of them. So
+/// the tag's value says whether this server's cluster is ready for those agents or already in use
+/// by them, and since when. All servers compare these values to pick the same cluster. For the
+/// format, see [`crate::cluster_identity::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
 /// A gossip tag that a server of a new cluster sets if it sees another cluster's servers in the
@@ -60,8 +61,9 @@ pub const MET_SERVERS: &str = "tribune_met";
 /// The server removes the tag once its cluster has user data or is more than a few minutes old.
 pub const ASKS_FOR_STANDBY: &str = "tribune_standby";
 
-/// The tag in which a server lists the Consul agents that recently tried to stream from it, one
-/// name per line.
+/// The gossip tag in which a server lists the Consul agents whose requests to Consul's streaming
+/// backend it has recently refused, one name per line. Blocking queries for service health fail on
+/// those agents, so `tribune status` names them to the operator.
 pub const STREAMING_AGENT: &str = "tribune_streams";
 
 /// The tag in which a server lists the Consul agents whose certificates it recently rejected or
@@ -79,8 +81,9 @@ pub const CERTIFIED_AGENT: &str = "tribune_certified";
 /// date is near.
 pub const CERTIFICATE_END: &str = "cert_end";
 
-/// A gossip tag that an agent sets while it supplies the configuration of an Envoy proxy in the
-/// service mesh.
+/// A gossip tag that an agent sets while it supplies the configuration of an Envoy proxy. Envoy
+/// sends the agent no traffic statistics, so `tribune status` uses the tag to list the nodes whose
+/// calls it could not check.
 pub const ENVOY: &str = "envoy";
 
 /// A gossip tag that an agent sets while the servers reject the ACL token of one of its services or
@@ -105,9 +108,11 @@ pub const SILENT_PROXIES: &str = "tribune_silent";
 /// reachable. The value is the keeper's port.
 pub const KEEPER: &str = "keeper";
 
-/// The tag in the WAN pool that holds the name of a server's primary datacenter. It is set if the
-/// server has ACLs enabled. With the mesh enabled, it is also set if the server's datacenter
-/// replicates, or once replicated, from a primary.
+/// The tag in the WAN pool that holds the name of a server's primary datacenter. Servers compare it
+/// to detect that they disagree about the primary.
+///
+/// A disagreement only matters if the datacenters share ACLs or configuration entries, so a server
+/// that shares neither leaves the tag out.
 pub const PRIMARY: &str = "primary";
 /// The tag in the WAN pool that names the datacenter that was most recently promoted to primary, as
 /// far as the server knows. The value is `TERM/DATACENTER`, where `TERM` is a number that grows
@@ -119,7 +124,9 @@ pub const BAD_TOKEN: &str = "bad_token";
 /// The prefix of every new Tribune-specific gossip tag. Agents hide these tags from API clients.
 /// The prefix lets an agent recognize a tag that was added in a later version.
 const OWN_TAG_PREFIX: &str = "tribune_";
-/// The Tribune-specific tags that were introduced before the prefix `tribune_`.
+/// The Tribune-specific gossip tags whose names do not start with `tribune_`, because they are
+/// older than that convention. They are listed here so that agents can hide them from API clients
+/// too.
 const UNPREFIXED_OWN_TAGS: [&str; 10] = [
     BAD_TOKEN,
     CERTIFICATE_END,
@@ -149,9 +156,12 @@ pub fn has_acl(member: &Member) -> bool {
     member.tags.get("acls") == Some("1")
 }
 
-/// Returns the addresses that a server connects to: those of the servers that are alive or, if none
-/// is, those of the failed servers. Servers of other clusters are included, so that both sides
-/// notice and report the mismatch.
+/// Returns the addresses of the servers in `datacenter` that this server should connect to. These
+/// are the servers that gossip reports as alive. If there are none, the failed servers are returned
+/// as a last resort, since they may have come back.
+///
+/// Servers of other clusters are included. Connecting to one lets both servers notice that they
+/// belong to different clusters, and tell their operators.
 pub fn servers(members: &Members, datacenter: &str) -> BTreeSet<SocketAddr> {
     let servers: Vec<(PoolStatus, SocketAddr)> = members
         .values()
@@ -292,9 +302,7 @@ impl OldAgents {
 pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
     let mut by_name = PoolMembers::new();
     for member in members.values() {
-        // Skip members that are neither servers nor clients. A Tribune server may put the client
-        // role in its `ROLE` tag to hide from Consul's agents. That does no harm here, because both
-        // roles are accepted.
+        // Skip the members that are neither servers nor client agents of this datacenter.
         let is_agent = matches!(member.tags.get(ROLE), Some(ROLE_SERVER | ROLE_CLIENT));
         if !is_agent || !is_of(member, datacenter) {
             continue;
@@ -325,7 +333,8 @@ fn pool_member(member: &Member) -> PoolMember {
     }
 }
 
-/// True for a Tribune server, whether or not it offers to serve Consul's agents.
+/// True if `member` is a Tribune server. The usual `role` tag is not enough to tell, because a
+/// Tribune server poses as a client in that tag while it does not want Consul's agents to use it.
 pub fn is_server(member: &Member) -> bool {
     match member.tags.get(TRIBUNE_ROLE) {
         Some(role) => role == TRIBUNE_ROLE_SERVER,

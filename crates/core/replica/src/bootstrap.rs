@@ -50,8 +50,8 @@ pub enum Obstacle {
     /// The named server is in the gossip pool, but has not yet sent the `Hello` message that says
     /// whether it has data and a leader.
     Unknown(NodeName),
-    /// The named server belongs to a cluster that has a leader. That leader will add this server to
-    /// the cluster.
+    /// This server must not start a cluster, because one with a leader already exists. That leader
+    /// will add this server as a member. The value is the name of a server in the existing cluster.
     HasLeader(NodeName),
     /// The named server has data, or had data when it was last seen in the gossip pool.
     HasData { name: NodeName, is_alive: bool },
@@ -79,8 +79,9 @@ pub(crate) struct WantedCluster {
     /// The id of the cluster to join, which this server announces so that no other cluster adds it.
     /// `None` if the server announces no preference.
     pub id: Option<Uuid>,
-    /// True while this server is still trying to join the gossip pool. During that time, it sends
-    /// no `Hello` messages to other servers.
+    /// True while this server is still trying to join the gossip pool, and so does not know which
+    /// clusters exist. Until it knows, it does not introduce itself to other servers, because the
+    /// leader of the wrong cluster might add it as a member.
     pub is_joining: bool,
 }
 
@@ -111,11 +112,13 @@ impl ClusterDiscovery<'_> {
         self.joins && self.now < JOIN_TIME_MAX
     }
 
-    /// Returns the most important reason not to start a new cluster, if there is one.
+    /// Returns the most important reason why this server must not start a new cluster, if there is
+    /// one.
     ///
-    /// `recent_hellos` yields the `Hello` messages that other servers have sent recently. A server
-    /// repeats its `Hello` for as long as it has no leader. `has_met` says whether the named server
-    /// has ever sent one.
+    /// Servers describe themselves to each other in `Hello` messages, which show whether a cluster
+    /// with a leader already exists. `recent_hellos` yields the messages that have arrived
+    /// recently. `has_met` takes the name of a server, and returns true if any `Hello` has ever
+    /// arrived from that server.
     pub fn obstacle<'a>(
         &self,
         recent_hellos: impl Iterator<Item = &'a Hello> + Clone,
@@ -154,16 +157,20 @@ impl ClusterDiscovery<'_> {
         Some(Obstacle::Unknown(silent_server.name.clone()))
     }
 
-    /// True if this server must wait for a `Hello` message from `other` before it starts a new
-    /// cluster. This only applies if `other` is a live server whose gossip tags name no cluster.
+    /// True if this server must not start a new cluster until the server `other` has described
+    /// itself in a `Hello` message. If `other` is alive but its gossip tags name no cluster, it
+    /// might still belong to one, and its `Hello` would show that.
     fn needs_hello_from(&self, other: &PoolMember) -> bool {
         let is_live_server = other.is_server && other.status == PoolStatus::Alive;
         if !is_live_server || other.cluster.cluster().is_some() {
             return false;
         }
-        // If `other` lacks the gossip tag `cluster`, only a `Hello` message can tell whether
-        // `other` has data, so keep waiting for one. If the tag says that `other` has no data, wait
-        // only during the first `JOIN_TIME_MAX` after this server started.
+        // If `other` has no `cluster` gossip tag, only its `Hello` message can show whether it has
+        // data. So this server must not start a cluster until that message arrives, however long
+        // that takes.
+        //
+        // Otherwise, the tag says that `other` has no data. The message would only confirm that, so
+        // wait for it only during the first `JOIN_TIME_MAX` after this server started.
         other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
     }
 
@@ -180,12 +187,8 @@ impl ClusterDiscovery<'_> {
     /// Returns the id of the only cluster that may add this server as a member, or `None` if any
     /// cluster may.
     ///
-    /// The server wants the cluster that it belonged to before. If it remembers none,
-    /// `cluster_identity::choose` picks one from the gossip pool. The result is `None` if neither gives a
-    /// cluster.
-    ///
-    /// The result is also `None` if the wanted cluster is the only one in the pool, and has no
-    /// servers there except in dev mode.
+    /// A server prefers the cluster that it belonged to before it lost its data. If it remembers
+    /// none, `cluster_identity::choose` picks one of the clusters in the gossip pool.
     fn wanted_id(&self) -> Option<Uuid> {
         let wanted = match self.remembered {
             Some(remembered) => remembered,
@@ -198,13 +201,14 @@ impl ClusterDiscovery<'_> {
             }
         };
 
-        // Decide whether this server insists on joining the cluster `wanted`. It does so by naming
-        // the cluster in its `Hello` messages, which keeps the leaders of other clusters from
-        // adding it. It insists in two cases:
+        // `wanted` is the cluster that this server prefers to join. If the server announces that
+        // preference, the leaders of all other clusters refuse to add it. That would be a needless
+        // restriction if `wanted` has disappeared, or keeps its data only in memory and may vanish
+        // at any time. So announce the preference only in these cases:
         //
-        // - An agent in the gossip pool belongs to a different cluster.
-        // - `wanted` has a server that stores its data on disk, and so is not just a dev cluster.
-        //   Insisting is then a precaution against other clusters that gossip has not shown us yet.
+        // - The gossip pool has an agent of a different cluster, so the wrong leader could add this
+        //   server.
+        // - The gossip pool has a server of `wanted` that stores its data on disk.
         let must_announce = present_others(self.pool, self.own).any(|other| {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
@@ -248,9 +252,10 @@ fn obstacle_of(
         // This server has never received a `Hello` message from `server`, so it cannot tell whether
         // `server` has a leader.
         None if !has_met(&name) => Obstacle::Unknown(name),
-        // Either a recent `Hello` message from `server` says that it has a leader, or `server` has
-        // stopped sending `Hello` messages. The latter means the same, because a server keeps
-        // sending them until it has a leader.
+        // Gossip shows that `server` is alive, and a server without a leader repeats its `Hello`
+        // message regularly. Here, `server` has either said that it has a leader, or has stopped
+        // repeating the message. In both cases a working cluster exists, so this server must not
+        // start a new one.
         _ => Obstacle::HasLeader(name),
     }
 }
@@ -266,12 +271,12 @@ pub(crate) struct NewCluster<'a> {
 }
 
 impl NewCluster<'_> {
-    /// Decides whether this server should give up the empty cluster that it has just started, and
-    /// join an existing one. If so, returns a live server of the cluster to join, and that
-    /// cluster's id.
+    /// A server may start a new cluster by mistake, before gossip has shown it the existing one.
+    /// This method decides whether the server should discard its new, empty cluster and join
+    /// another. If so, it returns a live server of the cluster to join, and that cluster's id.
     ///
-    /// Only clusters that have user data or are more than a few minutes old are candidates. The one
-    /// with the most agents is chosen.
+    /// Other clusters that are also new and empty are ignored, because their servers might discard
+    /// them too. Of the remaining clusters, the one with the most agents is chosen.
     pub fn successor(&self) -> Option<(NodeName, ClusterId)> {
         let mut servers_by_cluster = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
         for server in present_others(self.pool, self.own).filter(|other| other.is_server) {
@@ -284,18 +289,18 @@ impl NewCluster<'_> {
                     .push((server, cluster));
             }
         }
-        // A cluster that is only minutes old and has no user data may still be discarded by its own
-        // servers, so do not join one. Keep only the clusters that are past that stage. Their
-        // servers announce `ClusterTag::Of` instead of `ClusterTag::New`.
+        // Do not join a cluster that is only minutes old and has no user data (`ClusterTag::New`).
+        // It may have been started by mistake, in which case its servers will discard it when they
+        // find the existing cluster. Keep only the clusters in which some server announces
+        // `ClusterTag::Of`, which means that the cluster will never be discarded.
         servers_by_cluster.retain(|_, servers| {
             servers
                 .iter()
                 .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
         });
-        // This server is deciding whether to discard its newly started cluster and join another
-        // one. `servers_by_cluster` lists the clusters that, according to one of their servers,
-        // have user data or are more than a few minutes old. If our own cluster is listed, stay in
-        // it, because discarding it could lose user data.
+        // `servers_by_cluster` lists the clusters that some server has declared permanent. If our
+        // own cluster is among them, one of its servers may hold user data that we have not seen
+        // yet. So stay in our cluster, instead of discarding it to join another.
         if servers_by_cluster.contains_key(&self.id) {
             return None;
         }

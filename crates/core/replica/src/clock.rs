@@ -20,9 +20,10 @@ const TICK: Duration = Duration::from_millis(100);
 /// the same instant.
 const JUMP_MS_MIN: u64 = 2000;
 
-/// A log entry's timestamp may lag behind this server's wall clock merely because the entry was
-/// delayed. If the lag stays constant for this long, this server's clock is taken to be ahead of
-/// the leader's.
+/// This server concludes that its wall clock is ahead of the leader's if the timestamps of new log
+/// entries lag behind it by the same amount for this long. A single late entry proves nothing,
+/// because it may have been delayed. But delays vary, whereas a difference between two clocks stays
+/// constant.
 const STEADY_MS_MIN: u64 = 10_000;
 
 /// The replica's clock.
@@ -83,9 +84,13 @@ impl Clock {
         self.last_driver_now
     }
 
-    /// Advances this clock by the time since the last call, but by at most `gap_max`. `driver_now`
-    /// is the caller's current monotonic time. Returns true if more than `gap_max` has passed, in
-    /// which case the other servers may have elected a new leader.
+    /// Advances this clock by the time since the last call. `driver_now` is the caller's current
+    /// monotonic time.
+    ///
+    /// A gap longer than `gap_max` means that the process was suspended. The clock then advances by
+    /// only `gap_max`, so that sessions do not expire while their clients could not renew them.
+    /// Returns true after such a gap, because the other servers may have elected a new leader
+    /// meanwhile.
     pub fn advance(&mut self, driver_now: Duration) -> bool {
         let passed = driver_now.saturating_sub(self.last_driver_now);
         self.last_driver_now = self.last_driver_now.max(driver_now);
@@ -93,8 +98,11 @@ impl Clock {
         passed > self.gap_max
     }
 
-    /// Sets the wall time; call [`Clock::advance`] first. If the wall clock has jumped since the
-    /// last step, returns the size of the jump in milliseconds, which is negative for a jump back.
+    /// Records the current wall time. If the wall clock has jumped since the previous call, returns
+    /// the size of the jump in milliseconds, which is negative for a jump back.
+    ///
+    /// Call [`Clock::advance`] first. Jumps are detected by comparing the wall time with the
+    /// monotonic time, and `advance` updates the latter.
     pub fn set_wall(&mut self, wall_ms: u64) -> Option<i64> {
         self.wall_ms = wall_ms;
         let driver_ms = i64::try_from(self.last_driver_now.as_millis()).unwrap_or(i64::MAX);
@@ -124,15 +132,12 @@ impl Clock {
 }
 
 /// Detects a wrong clock by comparing this server's wall clock with the timestamps that leaders
-/// have put on log entries.
+/// have put on log entries. This works even if the cluster has only one server, or if the clocks of
+/// all servers were set back together. Differences up to [`BACKDATING_S`] are tolerated.
 ///
 /// A timestamp in the future proves that a clock is wrong. A timestamp in the past may only mean
 /// that the entry was delayed. So this server's clock only counts as ahead if entries written at
 /// different times lag behind it by the same amount.
-///
-/// Differences up to [`BACKDATING_S`] are tolerated, as in the cluster diagnostic `clock-differs`.
-/// That diagnostic compares the running servers with each other, so it cannot notice if the clocks
-/// of all servers, or of the only server, were set back.
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,
@@ -140,7 +145,9 @@ pub(crate) struct ClockSkew {
     /// behind this server's wall clock. One late entry may just have been delayed. If later entries
     /// lag by about the same amount, one of the two clocks is wrong.
     first_late: Option<LateEntry>,
-    /// True once the current difference between the clocks has been reported.
+    /// True once the operator has been warned that this server's wall clock differs from the
+    /// leader's. This prevents a new warning for every log entry, and is reset when the clocks
+    /// agree again.
     is_reported: bool,
 }
 
@@ -153,8 +160,10 @@ struct LateEntry {
 impl ClockSkew {
     /// Compares this server's wall clock with the leader's timestamp on the newest applied entry.
     /// If that shows that the clocks differ, returns how many milliseconds this server's clock is
-    /// ahead (negative if it is behind). After that, returns `None` until the clocks have agreed
-    /// again.
+    /// ahead (negative if it is behind).
+    ///
+    /// The caller warns the operator about each returned value. To avoid repeated warnings, a
+    /// difference is returned only once, until the clocks have agreed again.
     pub fn observe(&mut self, wall_ms: u64, stamp_ms: u64) -> Option<i64> {
         if stamp_ms == self.last_stamp_ms {
             return None;
@@ -177,7 +186,9 @@ impl ClockSkew {
     }
 
     /// Records a log entry whose timestamp lags behind this server's wall clock. Returns true if
-    /// the lag has stayed about the same for at least `STEADY_MS_MIN`.
+    /// entries have lagged by about the same amount for at least `STEADY_MS_MIN`. A delay in
+    /// replication would vary, so a constant lag means that this server's clock is ahead of the
+    /// leader's.
     fn is_steady(&mut self, entry: LateEntry) -> bool {
         match self.first_late {
             Some(first) if first.lag_ms.abs_diff(entry.lag_ms) < JUMP_MS_MIN => {

@@ -43,9 +43,12 @@ pub struct ReplicaConfig {
     /// healthy. So if this server becomes the leader, it waits less long than usual before it marks
     /// the nodes that are missing from the gossip pool as failed.
     pub was_down_long: bool,
-    /// The registration of this server in the catalog. Some tests have none.
+    /// The node and service that this server registers for itself in the catalog. If this is
+    /// `None`, the server does not register itself.
     pub own: Option<Register>,
-    /// The cluster's id and its first CA root, for a new cluster.
+    /// The cluster id and the root certificate for the mesh's CA that this server proposes if it
+    /// becomes the first leader of a new cluster. If this is `None`, as in some tests, it proposes
+    /// neither.
     pub first: Option<(uuid::Uuid, CaRoot)>,
     /// The settings of autopilot for a new cluster.
     pub autopilot: AutopilotSettings,
@@ -77,12 +80,15 @@ pub struct AutomaticEntries {
 }
 
 impl AutomaticEntries {
-    /// True if the cluster created this entry by itself, and no user has changed it since.
+    /// True if the configuration entry `row` is there without any action by a user, for example
+    /// because the setting `config_entries.bootstrap` created it. An entry that a user has changed
+    /// since then does not count.
     pub(crate) fn contains(&self, row: &EntryRow) -> bool {
         if self.are_copies {
-            // A secondary datacenter receives its configuration entries from the primary. So assume
-            // that replication created `row`, rather than a user of this cluster, and return true.
-            // Entries of the kinds that only Tribune has (`kind::OWN`) always count as a user's.
+            // A secondary datacenter replicates its configuration entries from the primary, so
+            // assume that no user of this cluster wrote `row`. Do not assume that for `kind::OWN`.
+            // Those kinds are not ordinary configuration entries, but hold data that users have
+            // written through other APIs, such as manually assigned virtual addresses.
             return !kind::OWN.contains(&row.kind.as_str());
         }
         self.bootstrap

@@ -75,7 +75,9 @@ pub enum ConsulQuorum {
     None,
     /// One Consul server is alive, and it needs others for a quorum.
     WithoutQuorum,
-    /// The Consul servers have a leader, or could elect one.
+    /// The gossip pool has enough live servers that run Consul, rather than Tribune, that they may
+    /// have a leader or be able to elect one. This is the case during a migration from Consul, for
+    /// example.
     Electable,
 }
 
@@ -94,8 +96,9 @@ impl ConsulQuorum {
             (ConsulQuorum::None, Program::ConsulServer { leads_alone: false }) => {
                 ConsulQuorum::WithoutQuorum
             }
-            // Consul may be able to elect a leader: either at least two of its servers are alive,
-            // or this one can lead on its own.
+            // `program` is either a Consul server that can elect itself, or at least the second
+            // live Consul server that we have found. Two servers are a majority in a cluster of
+            // three, so assume that Consul can elect a leader.
             (_, Program::ConsulServer { .. }) => ConsulQuorum::Electable,
         }
     }
@@ -109,8 +112,9 @@ pub struct PoolCensus {
     pub consul_quorum: ConsulQuorum,
     /// The gossip addresses of Consul's living client agents.
     pub consul_clients: Vec<SocketAddr>,
-    /// The addresses of live Tribune agents whose older version recognises a server only by the tag
-    /// `role=consul`.
+    /// The gossip addresses of the live agents that run an older version of Tribune. Those agents
+    /// recognise a server only by the tag `role=consul`, so servers must set that tag while this
+    /// list is not empty.
     pub earlier_agents: Vec<SocketAddr>,
     /// The names of Tribune's agents that have not left.
     pub tribune_agents: Vec<String>,
@@ -213,10 +217,12 @@ impl ServingPolicy {
     pub fn answers_consul_agents(self) -> bool {
         match self.mode {
             None => self.consul_quorum == ConsulQuorum::None,
-            // After a migration, someone may start one of the old Consul servers again. Unless the
-            // running Consul servers could elect a leader, this cluster keeps answering Consul's
-            // agents. If this cluster stopped answering, those agents would have no working server
-            // at all.
+            // After a migration, someone may start the old Consul servers again. If they can elect
+            // a leader, they can accept writes and grant locks, so this cluster stops answering
+            // Consul's agents. Otherwise the agents would use two clusters with different data.
+            //
+            // If the Consul servers cannot elect a leader, keep answering, or the agents would have
+            // no working server at all.
             Some(Mode::Serving | Mode::Standby) => self.consul_quorum != ConsulQuorum::Electable,
             Some(Mode::Withdrawn) => false,
         }
@@ -236,9 +242,11 @@ pub fn awaits_data(view: &View) -> bool {
             .all(|service| service.id.as_str() == SERVER_SERVICE)
 }
 
-/// True if a user reads data such as keys or services, and does not accept a stale answer. The
-/// cluster refuses these reads while Consul's servers may have newer data. Reads of tokens,
-/// snapshots and cluster state stay allowed, because a migration needs them.
+/// True if a user reads data such as keys or services, and does not accept a stale answer.
+///
+/// During a migration from Consul, Consul's servers may still be accepting writes that this cluster
+/// never sees. The cluster refuses these reads during that time. Reads of tokens, snapshots and
+/// cluster state stay allowed, because the migration needs them.
 pub fn needs_current_data(query: &Query, read: &Read) -> bool {
     let is_user_data = match query {
         Query::Catalog(query) => query.what != Catalog::Census,
@@ -292,18 +300,18 @@ impl Candidate {
             return self.is_current && is_needed;
         }
 
-        // Whether this server may safely advertise `role=consul` depends on whether the gossip pool
-        // has Consul servers. A failed Consul server counts too, because it may come back until an
-        // operator removes it.
+        // A Consul server that sees the gossip tag `role=consul` on this server may add this server
+        // to its own Raft cluster. So the tag is only safe if the pool has no Consul server. A
+        // failed Consul server counts too, because it may come back until an operator removes it.
         let has_no_consul_servers = census.consul_servers.is_empty();
         if has_older_tribune_agents {
             // Agents that run an older version of Tribune find servers only by the gossip tag
             // `role=consul`. Servers of that version may need this server's vote to elect a leader,
-            // so waiting for a leader before setting the tag could block the election forever.
+            // so set the tag at once if the pool has no Consul server.
             //
-            // If the gossip pool has Consul servers, however, they might add a server with the tag
-            // to their own Raft cluster. In that case, set the tag only once this server has caught
-            // up with its own leader.
+            // A Consul server might add a server with that tag to its own Raft cluster, which is a
+            // greater risk than a delayed election. So if the pool has one, set the tag only once
+            // this server has caught up with its own leader.
             return has_no_consul_servers || self.is_current;
         }
 

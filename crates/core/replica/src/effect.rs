@@ -33,7 +33,8 @@ pub enum Effect {
     Connect(Vec<(u64, String)>),
     /// Report that the cluster has these members now.
     Members(MemberNames),
-    /// Announce in the gossip pool that this server belongs to this cluster, and remember it.
+    /// Set this server's `cluster` gossip tag to the given value, which tells other agents which
+    /// cluster this server belongs to.
     Cluster(ClusterTag),
     /// Tell clients why there is no leader. `None` means that there is a leader.
     NoLeader(Option<NoLeaderCause>),
@@ -60,7 +61,9 @@ pub enum Effect {
     /// Answer the query of another server with [`crate::requests::answer_query`], on another
     /// thread, and send the message that it returns.
     AnswerQuery(RemoteQuery),
-    /// Answer a request about data that the leader holds only in memory, such as a session renewal.
+    /// Answer the client that has sent a signal. A signal is a request that changes only the
+    /// leader's memory and needs no log entry. For example, renewing a session only resets a timer
+    /// on the leader.
     Signalled {
         request: RequestId,
         result: Result<SignalOutcome, ClusterError>,
@@ -129,7 +132,7 @@ pub struct MemberNames {
 pub enum Notice {
     /// This server has refused to accept another server.
     Refused {
-        /// The other server.
+        /// The server that was refused.
         server: Box<ServerRow>,
         why: Refusal,
     },

@@ -32,7 +32,8 @@ pub enum Refusal {
     Cluster {
         /// The number of servers in this server's own cluster.
         own: usize,
-        /// The number of known servers in the other server's cluster.
+        /// The number of servers in the refused server's cluster, as far as the refusing server
+        /// knows.
         other: usize,
     },
     /// The cluster was recovered from one server's data, and the refused server has older data.
@@ -95,8 +96,10 @@ pub enum Refusal {
     Unformed,
 }
 
-/// Returns advice on which server's data directory may be deleted. That is only ever a server of
-/// the smaller cluster, because the larger one has the data that clients use.
+/// Returns advice for an operator after two servers of different clusters have met. One way to
+/// resolve that is to delete one server's data directory, so that it joins the other cluster. The
+/// advice only suggests this for the server of the smaller cluster, because clients probably use
+/// the larger one.
 fn deletion_advice(own_servers: usize, other_servers: usize) -> &'static str {
     match other_servers.cmp(&own_servers) {
         Ordering::Less => " or, if it has no data of value, delete its data directory",
@@ -130,8 +133,9 @@ pub(crate) enum Comparison {
     /// After an outage, an operator has rebuilt the cluster without this server, so this server's
     /// data is outdated. This server must stop with the given error.
     ///
-    /// The caller, `members::receive`, makes one exception. If this server and others that were
-    /// left out of the rebuild still have a leader of their own, this server keeps running.
+    /// The caller does not stop the server if the servers that were left out of the rebuild still
+    /// have a leader of their own. Clients may be using those servers, and would lose their
+    /// service.
     Outdated(Fatal),
 }
 

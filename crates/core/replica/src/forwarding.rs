@@ -174,7 +174,9 @@ pub(crate) struct OwnRequest {
 }
 
 impl Forwarding {
-    /// `process` is a random number, different at each start.
+    /// `process` is a random number that is different at each start of this server. It becomes part
+    /// of the id of each forwarded write. Without it, the leader could mistake a new write for a
+    /// retry of one that this server sent before it restarted.
     pub fn new(process: u64) -> Forwarding {
         Forwarding {
             process,
@@ -182,8 +184,10 @@ impl Forwarding {
         }
     }
 
-    /// Returns the highest log index of a write that this server answered before it had applied the
-    /// write. This server's clients must not read an older state.
+    /// Normally, a follower confirms a forwarded write to its client only after applying the write
+    /// itself. If that takes too long, it passes on the leader's result early. This returns the
+    /// highest log index of a write that was confirmed early. Later reads must not use an older
+    /// state, or a client could miss its own write.
     pub fn answered_at(&self) -> u64 {
         self.early_answer_index
     }
@@ -256,8 +260,9 @@ impl Forwarding {
         self.insert(origin, waiting)
     }
 
-    /// Queues a request for the next leader after this server, as the leader, could not finish it.
-    /// An example is a write that was still in the log when this server lost its leadership.
+    /// Queues a request that this server began to execute as the leader, but could not finish. The
+    /// request will be forwarded to the next leader. An example is a write that was not committed
+    /// yet when this server lost its leadership.
     pub fn take_back(
         &mut self,
         origin: Origin,
@@ -419,7 +424,8 @@ impl Forwarding {
         })
     }
 
-    /// Removes a waiting request, which from now on counts as answered.
+    /// Removes a request from the queue of forwarded requests, because it has finished or failed.
+    /// This server will not send the request to the leader again.
     fn remove(&mut self, key: RequestKey) -> Option<WaitingRequest> {
         let waiting = self.waiting.remove(&key)?;
         self.waiting_bytes -= waiting.bytes;
@@ -444,12 +450,14 @@ impl Forwarding {
         answers
     }
 
-    /// Removes and returns the answers that have waited too long for this server to apply their
-    /// writes. If `is_stuck` is true, this server cannot apply entries at present, so all answers
-    /// are returned at once.
+    /// A follower holds back the leader's answer to a forwarded write until it has applied the
+    /// write itself. This method removes and returns the answers that have been held for too long.
+    /// If `is_stuck` is true, this server cannot apply entries at present, so all held answers are
+    /// returned.
     ///
-    /// The caller must make [`Forwarding::answered_at`] visible to readers before it sends the
-    /// answers. Otherwise a client's next read could miss its own write.
+    /// This server's state does not contain these writes yet, so a client's next read could miss
+    /// its own write. To prevent that, the caller must tell readers the highest log index of these
+    /// writes, [`Forwarding::answered_at`], before it sends the answers.
     pub fn overdue(&mut self, now: Duration, is_stuck: bool) -> Vec<ClientAnswer> {
         if self.outcomes.is_empty() {
             return Vec::new();

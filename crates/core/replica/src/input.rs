@@ -78,7 +78,8 @@ pub struct Proposal {
     pub command: Command,
     /// Who sends the command, and through which interface.
     pub write: Write,
-    /// Identifies the write of a client agent, which may send it again, also to another server.
+    /// The unique id that a client agent has given this write, if it came from one. The agent may
+    /// retry the write, even on another server, and the id lets the cluster apply it only once.
     pub origin: Option<Origin>,
 }
 
@@ -92,7 +93,7 @@ pub struct RestoredState {
     pub members: Members,
     /// The size of the snapshot file on disk, in bytes.
     pub snapshot_bytes: u64,
-    /// The data format in which the snapshot was written. A snapshot in an outdated format is never
-    /// sent to other servers, because their version of Tribune may be unable to read it.
+    /// The data format in which the snapshot was written. A server offers a snapshot to other
+    /// servers only if it is in the current format.
     pub format: DataFormat,
 }

@@ -85,8 +85,9 @@ pub fn decode<T: Field + Default>(value: &Value, decoder: &mut Decoder) -> T {
     decoded
 }
 
-/// Decodes JSON that was validated when it was written. Errors, and fields that a later version has
-/// added, are ignored.
+/// Decodes JSON that was already validated when it was stored. This never fails. The JSON may come
+/// from a newer version of Tribune, so unknown fields are skipped, and a field whose value cannot
+/// be decoded keeps its default.
 pub fn decode_checked<T: Field + Default>(value: &Value) -> T {
     decode(value, &mut Decoder::default())
 }

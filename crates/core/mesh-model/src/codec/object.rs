@@ -76,7 +76,8 @@ pub struct Key {
     pub marks: &'static [FieldFlag],
 }
 
-/// A special property of a field.
+/// A flag on a field in the `objects!` macro. It either forces the field to appear in the encoded
+/// JSON, or causes a warning for users who set the field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldFlag {
     /// The field is encoded even if its value is zero or empty.
@@ -161,8 +162,9 @@ fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
         && decoder.is_entry
     {
         let is_default = !Opaque::is_set_in(value) || *value == "default";
-        // A consumer of an exported service is expected to name another partition, so that
-        // is allowed.
+        // Tribune does not support namespaces or partitions, so it reports any value other than the
+        // default as an unknown key. The `Consumers` list of `exported-services` is exempt, because
+        // its purpose is to name the other partitions that may use a service.
         let is_consumer = tenancy == "partition" && decoder.is_below("Consumers");
         let is_allowed = is_default || is_consumer;
         if !is_allowed {

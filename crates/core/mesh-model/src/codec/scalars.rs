@@ -92,7 +92,8 @@ impl Field for bool {
     }
 }
 
-/// Implements `Field` for integer types. Each is followed by the type that its errors name.
+/// Implements `Field` for integer types. Each argument has the form `u16 => Unsigned`. The right
+/// side is a variant of `Expected`, which selects the wording of the error for an invalid value.
 macro_rules! integers {
     ($($type:ty => $expected:ident),+) => {$(
         impl Field for $type {

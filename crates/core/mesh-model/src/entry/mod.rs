@@ -40,7 +40,10 @@ pub type OpaqueMap = BTreeMap<String, Opaque>;
 /// An error message lists at most this many mistakes.
 pub const LISTED_ERRORS_MAX: usize = 20;
 
-/// Why a JSON document is not a valid entry. Source of the messages: recordings config_entry/.
+/// Why a JSON document is not a valid configuration entry.
+///
+/// Source: the messages match real Consul responses, which are recorded in
+/// `crates/tribune/tests/compat/transcripts/config_entry/`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("{0}")]

@@ -73,8 +73,9 @@ objects! {
         pub meta: StringMap = "Meta",
     }
 
-    /// The virtual addresses that an operator has assigned to a service. They are stored as a
-    /// configuration entry, but the API for entries does not accept this kind.
+    /// The virtual addresses that an operator has assigned to a service through
+    /// `/v1/internal/service-virtual-ip`. Tribune stores them internally as a configuration entry,
+    /// but users cannot write that entry through `/v1/config`.
     pub struct ManualAddresses {
         pub kind: KindOf<ManualAddresses> = "Kind",
         pub name: String = "Name",

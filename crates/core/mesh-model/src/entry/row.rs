@@ -130,7 +130,8 @@ pub struct StoredEntry {
     /// include fields that only newer versions of Tribune know.
     #[serde(flatten)]
     fields: Value,
-    /// The first 8 bytes of the SHA-256 of the stored JSON. Snapshots leave it out.
+    /// The `Hash` field of an API response: the first 8 bytes of the SHA-256 of the stored JSON. It
+    /// is `None` when the entry is being written to a snapshot instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     hash: Option<u64>,
     create_index: u64,

@@ -306,7 +306,9 @@ impl<'a> Compiler<'a> {
         } else if path.len() > DEPTH_MAX {
             return Err(ChainError::TooDeep(self.request.service.to_owned()));
         }
-        // Each visit copies the name of the service, which may be long.
+        // Expanding a splitter clones the name of its service. A name may be long, and nested
+        // splitters are expanded many times, so count the name against the memory limit of the
+        // discovery chain.
         self.count_bytes(target.service.len())?;
         let mut splits = Vec::new();
         for definition in splitter.splits.iter() {
@@ -358,7 +360,9 @@ impl<'a> Compiler<'a> {
             .subsets
             .get(&target.subset)
             .map_or(0, Subset::heap_bytes);
-        // The target's names are stored several times, which is estimated as four times its id.
+        // Count the new target against the memory limit of the discovery chain. The target's id is
+        // made of its service, subset and datacenter names. The chain holds several copies of those
+        // names, so allow four times the length of the id for them.
         self.count_bytes(4 * id_bytes + filter_bytes + resolver.load_balancer.heap_bytes())?;
         self.targets.insert(target.id(), target.clone());
         Ok(target)

@@ -59,14 +59,17 @@ pub struct Chain {
 #[derive(Debug)]
 pub struct ChainRoute {
     pub definition: ServiceRoute,
-    /// The service whose splitter follows this route, or `None` if the route leads to a resolver.
+    /// If this route sends its traffic to a `service-splitter` entry, the name of that entry's
+    /// service. `None` if the route sends its traffic straight to a resolver.
     pub splitter: Option<String>,
     pub splits: Vec<ChainSplit>,
 }
 
 #[derive(Debug)]
 pub struct ChainSplit {
-    /// The split that was taken in each splitter on the way here, starting with the outermost one.
+    /// The items of `service-splitter` entries that send traffic to this split's target. One
+    /// splitter can send traffic to another, so the list has one item for each splitter that the
+    /// traffic passes, in that order.
     pub definitions: Vec<ServiceSplit>,
     pub percent: f64,
     /// The id of the split's target, followed by the ids of its failover targets.

@@ -164,8 +164,9 @@ impl Graph<'_> {
             // Splitters can be nested, so `definitions` has one item for each splitter on the way,
             // with the outermost first. The API shows only the last item.
             let Some(definition) = split.definitions.last().cloned() else {
-                // A split has no definition only if the route has no splitter. All of the route's
-                // traffic then goes to one resolver, so return that resolver's node.
+                // `definitions` is empty, so no `service-splitter` entry applies to this route. The
+                // compiled chain represents that as a single split with all the traffic. The API
+                // shows no splitter node in this case, so return the resolver's node directly.
                 return next_node;
             };
             // A splitter node shows the first hash-based load balancing policy among its resolvers.

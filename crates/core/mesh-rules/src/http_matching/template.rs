@@ -9,8 +9,9 @@ pub enum Part {
     Variable(Variable, String),
     /// A variable that Envoy substitutes, but the built-in proxy does not.
     OfEnvoy(String),
-    /// A variable that no proxy substitutes. If proxies did substitute variables such as
-    /// `%ENVIRONMENT()%`, the owner of a service could use them to read the secrets of its callers.
+    /// A variable that Tribune does not support. Proxies leave it in the header as plain text. It
+    /// is deliberately not passed to Envoy as a variable, because the owner of a service could then
+    /// use `%ENVIRONMENT()%` to read the secrets of the service's callers.
     Unknown(String),
 }
 
@@ -28,7 +29,9 @@ pub enum Variable {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
-    /// The original client: the address that a trusted proxy reports, or else the direct client.
+    /// The address of the client that first sent the request. If the request came through a trusted
+    /// proxy, this is the client address which that proxy reports. Otherwise, it is the remote
+    /// address of the connection.
     Origin,
     /// The direct client, which may be another proxy.
     Client,
@@ -88,8 +91,9 @@ fn split_variable(text: &str) -> Option<(&str, &str)> {
     Some((inner, after_variable))
 }
 
-/// Classifies a variable by which proxies substitute it. `inner` is the text between its percent
-/// signs.
+/// Parses one variable in a header value, such as `%HOSTNAME%`. `inner` is the text between the
+/// percent signs. The result says whether the variable works in both Tribune's built-in proxy and
+/// Envoy, only in Envoy, or in neither.
 fn classify(inner: &str) -> Part {
     const ENVOY_PREFIXES: [&str; 4] = ["DOWNSTREAM_", "UPSTREAM_", "REQ(", "START_TIME("];
     let text = format!("%{inner}%");

@@ -40,7 +40,9 @@ impl<'a> IntentionIndex<'a> {
             .min_by_key(|intention| intention.rank())
     }
 
-    /// Decodes the entry of a destination if there is one, and returns the entry's name.
+    /// Decodes the `service-intentions` entry for `destination`, and caches the result in
+    /// `self.decoded`. Returns the key under which it is cached, or `None` if there is no such
+    /// entry.
     fn decode(&mut self, destination: &str) -> Option<&'a str> {
         let row = self.entries.get(kind::INTENTIONS, destination)?;
         self.decoded.entry(&row.name).or_insert_with(|| {

@@ -21,9 +21,13 @@ pub struct Versions<'a> {
     pub source: Option<&'a EntryRow>,
 }
 
-/// Merges two datacenters' versions of a `service-intentions` entry. The result starts as the
-/// replicating datacenter's version (`versions.copy`). For each caller, the intention from
-/// `versions.source` is used instead if it allows less.
+/// Resolves a replication conflict in which two datacenters may both have changed a
+/// `service-intentions` entry. Returns the merged entry, or `None` if there are no intentions to
+/// keep.
+///
+/// The result starts as the local entry (`versions.copy`). An intention from the remote entry
+/// (`versions.source`) is taken only if it is stricter than the local one for the same caller. A
+/// deny therefore always reaches this datacenter, and the merge never grants new access.
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     let mut merged = intentions_by_caller(versions.copy);
     for (caller, in_source) in intentions_by_caller(versions.source) {
@@ -64,13 +68,14 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
     entry_of(versions, merged)
 }
 
-/// Returns the `service-intentions` entry `entry` without the intentions that a datacenter has
-/// deleted. An intention with the action `deny` is never removed.
+/// Applies one datacenter's deletions of intentions to the `service-intentions` entry `entry`, and
+/// returns the result. Replication uses this to resolve a conflict between two datacenters.
+/// Intentions that deny are always kept, because dropping one could let in a caller that an
+/// operator has blocked.
 ///
-/// `side` is the deleting datacenter's version of the entry. That datacenter may be the local one
-/// or the remote one. An intention can be missing from `side` because it was deleted there, or
-/// because it was never replicated there. `was_deleted` returns true in the first case, given the
-/// name and peer of the intention's caller.
+/// `side` is the entry as the deleting datacenter has it. An intention can be missing from `side`
+/// because it was deleted there, or because it was never replicated there. `was_deleted` returns
+/// true in the first case, given the name and peer of the intention's caller.
 pub fn without_deleted(
     entry: &EntryRow,
     side: Option<&EntryRow>,
@@ -84,12 +89,12 @@ pub fn without_deleted(
         !(is_removable && was_deleted(&caller.name, &caller.peer))
     });
 
-    // Build the resulting `service-intentions` entry from the intentions in `kept`. `entry` is the
-    // original, and `side` is the version in the datacenter that deleted intentions.
+    // Build an entry that has the intentions in `kept`. `entry_of` takes two existing entries as
+    // candidates, and returns one of them unchanged if it has exactly those intentions. It tries
+    // the candidate in the field `source` first.
     //
-    // `entry_of` reuses an entry from `versions` if it has exactly the kept intentions, and prefers
-    // the one in the field `source`. If nothing was removed, we must return the original unchanged.
-    // So leave `source` empty in that case, or `side` could be returned instead.
+    // If no intention was removed, the result must be the original `entry`. So in that case, pass
+    // `entry` as the only candidate.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),
@@ -168,8 +173,11 @@ fn intentions_by_caller(row: Option<&EntryRow>) -> IntentionsByCaller {
         .collect()
 }
 
-/// Builds a `service-intentions` entry with the `merged` intentions. If `source` or `copy` already
-/// has exactly these intentions, that entry is returned unchanged, byte for byte.
+/// Builds a `service-intentions` entry with the `merged` intentions. `copy` is the local
+/// datacenter's existing entry, and `source` is the remote datacenter's.
+///
+/// If one of those entries already has exactly the merged intentions, it is returned as it is.
+/// Encoding it again could change its bytes, and it would then look like a modified entry.
 fn entry_of(
     Versions { copy, source }: Versions<'_>,
     merged: IntentionsByCaller,
@@ -191,8 +199,6 @@ fn entry_of(
         .chain(copy)
         .any(|side| Entry::parse(side.json.expose()).is_err());
     if has_unknown_field {
-        // The entries cannot be merged without losing an unknown field, so return the local
-        // datacenter's entry (`copy`) unchanged. If there is no local entry, none is created.
         return copy.cloned();
     }
     let intentions = merged.into_values().collect::<Vec<_>>().into();

@@ -126,7 +126,9 @@ impl Decision {
             return self.allows;
         }
         let allows_path = |path: &str| self.first_match_allows(&Request { path, ..*request });
-        // The verdict is `None` if the interpretations of the path lead to different results.
+        // Applications interpret a path in different ways. For example, some decode `%2F` to a
+        // slash, and others do not. `in_all_readings` checks every interpretation, and returns
+        // `None` if some are allowed and some are denied. Deny the request in that case too.
         let verdict = path::in_all_readings(request.path, allows_path);
         verdict == Some(true)
     }

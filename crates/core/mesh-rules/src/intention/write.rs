@@ -91,12 +91,12 @@ fn inherit(new: &mut IntentionSource, old: IntentionSource) {
     }
 }
 
-/// Validates an intention that is created or updated.
+/// Validates an intention that is created or updated. The caller also validates the resulting
+/// `service-intentions` entry, so a request that identifies the intention by its source and
+/// destination needs few checks here.
 ///
-/// An intention is addressed either by the names of its source and destination or, in Consul's
-/// older API, by an id. Most checks here apply only to the older API, so that it returns its own
-/// error messages. In both cases, the caller also validates the resulting `service-intentions`
-/// entry.
+/// Consul's older API identifies an intention by an id instead. It words its errors differently
+/// from the validation of entries, so requests to that API get additional checks here.
 fn validate(sent: &ApiIntention, destination: &str) -> Result<(), InvalidEntry> {
     let is_write_by_name = sent.id.is_empty();
     if is_write_by_name {

@@ -252,9 +252,9 @@ impl<'a> Builder<'a> {
     /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
     /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
-        // Count both the fixed overhead of a listener and its contents. It is safe to make the
-        // second call even if the first has failed: once the memory limit is exceeded, every
-        // further call fails too.
+        // Reserve memory in two parts: `reserve_site` covers the fixed size of a listener, and
+        // `bytes` covers the listener's contents. Both calls fail if the proxy's configuration has
+        // exceeded its memory limit.
         let site_result = self.reserve_site(&[]);
         let contents_result = self.routing.reserve(bytes);
         site_result.and(contents_result)

@@ -135,7 +135,9 @@ fn config_of_service(service: &ServiceDefaults) -> RawConfig {
     ])
 }
 
-/// Returns the fields of an `UpstreamConfig` that a proxy reads from an upstream's `Config` map.
+/// Converts the settings that a `service-defaults` entry has for an upstream into a `Config` map.
+/// They can then be merged with the `Config` map that the proxy's registration has for that
+/// upstream.
 fn config_of_override(settings: &UpstreamOverride) -> RawConfig {
     config_of(&[
         ("protocol", &settings.protocol),
@@ -148,8 +150,9 @@ fn config_of_override(settings: &UpstreamOverride) -> RawConfig {
 /// Builds the `Config` map of a proxy or an upstream. Each item of `fields` gives a key, and the
 /// field of a configuration entry that supplies its value.
 ///
-/// A field is skipped if it would be left out of the entry's JSON. An optional field that is
-/// present but empty is therefore included, which is why this tests `is_shown` and not `is_set`.
+/// Fields that the user did not specify are skipped. The test for that is `is_shown`, because
+/// `is_set` would also skip an optional field that the user has explicitly set to zero or to an
+/// empty value.
 fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
     let given = fields.iter().filter(|(_, field)| field.is_shown());
     given

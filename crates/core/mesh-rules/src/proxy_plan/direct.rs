@@ -36,8 +36,9 @@ impl DirectName<'_> {
 /// Builds the configuration for an xDS client that calls the service `name` without a sidecar. If
 /// `name` cannot be resolved, the result contains a warning instead of routes.
 ///
-/// Each item of `Plan::targets` is a group of instances. Its `server_name` is set to the name that
-/// the client uses to request those instances from the agent.
+/// The client asks its agent for each group of instances by a name of the form
+/// `SERVICE[/SUBSET][@DATACENTER]`. The result stores that name in `Target::server_name`. The field
+/// is free for this use, because the client does not need a TLS server name for the mesh.
 pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
     // The client calls the instances themselves, so the mesh's TLS settings for proxies do not
     // apply.

@@ -128,8 +128,10 @@ impl<'a> Routing<'a> {
         route
     }
 
-    /// Builds a proxy's routes to one service or prepared query, and returns them in a `Site`. The
-    /// groups of instances that the routes lead to are added to `self.targets`. On failure,
+    /// Builds a proxy's routes to one service or prepared query. The result is a `Site`, which
+    /// bundles those routes with the protocol that they use.
+    ///
+    /// The groups of instances that the routes lead to are added to `self.targets`. On failure,
     /// `self.targets` is left as it was.
     pub fn site(
         &mut self,

@@ -86,7 +86,10 @@ fn add_inbound(builder: &mut Builder<'_>) {
     builder.add_inbound(vec![site]);
 }
 
-/// Adds a route for an exposed path. Paths with the same port and role share one listener.
+/// Adds a route that lets callers reach one HTTP path of the application without mutual TLS.
+///
+/// Paths with the same port share a listener. Paths for health checks never share one with other
+/// paths, because they are open only to callers on this machine.
 fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
     let configured_protocol = builder
         .findings

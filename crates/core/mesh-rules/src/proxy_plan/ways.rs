@@ -48,8 +48,9 @@ impl CallPath {
             })
         })?;
 
-        // `chosen` is only the first match. Also collect the listener's other routes for the same
-        // upstream, because they may lead to other targets.
+        // `chosen` is the first route that can carry calls to `service`. Its listener may have more
+        // routes for the same upstream, for example for other HTTP paths. Include those routes too,
+        // so that the result lists every group of instances that a call can reach.
         let sibling_routes = routes.iter().filter(|live| {
             live.listener.address == chosen.listener.address
                 && live.route.service == chosen.route.service
@@ -60,10 +61,10 @@ impl CallPath {
                 .map(|failover| failover.into_iter().cloned().collect())
                 .collect()
         } else {
-            // The proxy has no route for `service` itself, but the routes of another service send
-            // some calls to it. The failover order of those routes was configured for the other
-            // service, so ignore it. Pick out the targets that belong to `service`, and return each
-            // as a failover list with a single element.
+            // The proxy has no route for `service` itself, and reaches it only through the routes
+            // of a different service. The result must describe only `service`, so keep just the
+            // targets (groups of instances) that belong to it. Make each of them a separate choice,
+            // because the failover order of these routes was configured for the other service.
             splits
                 .flatten()
                 .filter(is_wanted_service)

@@ -19,8 +19,10 @@ use crate::message::{MessageBody, ServerMessage};
 /// The leader detects diverging servers by comparing their state hashes at one log index. After
 /// this long, it starts a new comparison at a newer index.
 const ROUND: Duration = Duration::from_secs(10);
-/// How long the leader waits for a majority of the voters to confirm its state hash. After that, it
-/// declares its hash correct anyway, and followers with a different hash must stop.
+/// How long the leader waits for a majority of the voters to confirm the hash of its state. After
+/// that, the leader's state is taken as the correct one, and followers with a different hash must
+/// stop. That choice may be wrong, but waiting longer would let servers keep answering clients from
+/// different states.
 const DECIDE_AFTER: Duration = Duration::from_secs(5);
 
 /// Detects servers whose state has diverged. Each server keeps a running hash of the log entries
@@ -54,8 +56,8 @@ impl ChainCheck {
     /// entry.
     ///
     /// # Errors
-    /// Fails if the hashes differ and the leader has declared its own hash correct. The leader does
-    /// so once a majority has confirmed its hash, or after a timeout.
+    /// Fails if the hashes differ and the leader has announced that its hash is the one that
+    /// counts. This server must then stop, so that only one version of the state stays in use.
     pub fn verify(&mut self, own_hash: StateHash) -> Result<(), Fatal> {
         let Some(leader) = self.received_hash else {
             return Ok(());
@@ -63,9 +65,12 @@ impl ChainCheck {
         if own_hash.index == leader.index {
             self.follower_hash = Some(own_hash);
         }
-        // Compare this follower's hash of its state with the leader's. Both hashes were taken at
-        // the same log index, because `receive` discards `follower_hash` whenever the leader sends
-        // a hash for a different index.
+        // Fail if this follower's state hash differs from the leader's, but only once the leader
+        // has announced that its own hash is the one that counts (`is_decided`). Until then, the
+        // leader may be the server whose state is wrong.
+        //
+        // The two hashes are always for the same log index, because `receive` clears
+        // `follower_hash` when the leader moves on to another index.
         match self.follower_hash {
             Some(compared) if leader.is_decided && compared.chain != leader.chain => {
                 Err(Fatal::StateDiffers {
@@ -136,8 +141,11 @@ impl ChainCheck {
     }
 
     /// Returns the state hash that the leader sends in its next heartbeat, for followers to compare
-    /// with their own. The leader repeats the same hash until `ROUND` has passed, and then switches
-    /// to its newest one, `own_hash`.
+    /// with their own.
+    ///
+    /// Hashes can only be compared at the same log index, and followers need time to reach that
+    /// index and reply. So the leader keeps sending one hash for the duration `ROUND`, and only
+    /// then switches to its newest hash, `own_hash`.
     fn heartbeat_hash(
         &mut self,
         own_hash: StateHash,

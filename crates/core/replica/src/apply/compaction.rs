@@ -22,19 +22,22 @@ pub(crate) struct Compaction {
     snapshot_index: u64,
     /// The length of the last snapshot, which is about the size of the state.
     last_snapshot_bytes: u64,
-    /// The index up to which the log has been allowed to drop its entries.
+    /// The highest index up to which this server has asked its storage to delete old log entries.
+    /// It is kept so that the same deletion is not requested twice.
     compacted_index: u64,
-    /// The bytes of the entries since the last snapshot, or since the one being written.
+    /// The total size of the log entries that were applied since this server last started writing a
+    /// snapshot. It determines when the next snapshot is due.
     log_bytes: u64,
-    /// The value that `log_bytes` had when the current snapshot write began. It is added back to
-    /// `log_bytes` if the write fails.
+    /// When a snapshot write starts, `log_bytes` is reset to zero, and its old value is saved here.
+    /// If the write fails, the value is added back, so that those log entries count towards the
+    /// next snapshot.
     covered_bytes: u64,
     /// The number of changes since the last snapshot was started, not counting changes to the KV
     /// store. They are tracked because they take much longer to replay than KV writes.
     slow_changes: u64,
-    /// The number of changes outside the KV store that the snapshot being written covers. If the
-    /// write fails, they are added back to `slow_changes`, so that they count towards the next
-    /// snapshot.
+    /// When a snapshot write starts, the counter `slow_changes` is reset to zero, and its old value
+    /// is saved here. If the write fails, the value is added back, so that those changes count
+    /// towards the next snapshot.
     covered_slow_changes: u64,
     /// True while a snapshot is being written.
     is_writing: bool,
@@ -50,10 +53,12 @@ pub(crate) struct Compaction {
 /// would cost more than reading this much log at the next start.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
 
-/// Changes outside the KV store are slow to replay at a restart, so a snapshot is due after a
-/// certain number of them. That number is the size of the last snapshot divided by this constant,
-/// or the setting `snapshot_entries` if that is higher. A large state, whose snapshots are
-/// expensive, is therefore written less often.
+/// Limits how often a server with a large state writes snapshots.
+///
+/// Changes to the catalog and other non-KV data take long to replay at a restart, so a snapshot is
+/// due after `snapshot_entries` of them. But a large snapshot is expensive to write. So the server
+/// also waits until there has been one of these changes for every `SLOW_CHANGE_BYTES` bytes of the
+/// last snapshot.
 const SLOW_CHANGE_BYTES: u64 = 2 << 10;
 
 /// During a restore, the log may grow to this multiple of its usual limit before a snapshot is due.
@@ -88,15 +93,15 @@ impl Compaction {
     /// `entries` is the number of log entries just applied, and `events` lists the changes that
     /// they made.
     pub fn changed(&mut self, entries: usize, events: &[Event]) {
-        // A log entry that changes nothing produces no event, but may still be slow to replay at a
-        // restart. So if there are more entries than events, count the difference as slow changes
-        // too.
+        // `slow_changes` counts the changes that take long to replay at a restart, and a snapshot
+        // is due once there are many. A log entry that changes nothing produces no event, but can
+        // take just as long to replay. So if there are more entries than events, count the extra
+        // entries too.
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
-                // Writes to the KV store are fast to replay, so they are not counted. Neither is
-                // `JournalTurned`, which changes no data and only wakes the clients that are
-                // watching for changes.
+                // These two events do not bring the next snapshot closer. KV writes are fast to
+                // replay at a restart, and `JournalTurned` changes no data.
                 Event::Kv { .. } | Event::JournalTurned => 0,
                 // `Reset` is emitted in place of the individual events if there are more than
                 // `EVENTS_MAX`, or if the whole state was replaced.

@@ -15,8 +15,9 @@ use tribune_positional::DeserializePositional;
 use tribune_state::deadlines::Deadlines;
 use tribune_state::{Event, Key, View};
 
-/// The maximum total size of the keys whose lock delays are sent with a snapshot offer. If there
-/// are more keys, only the delays that expire last are sent.
+/// When the leader tells a follower to fetch a snapshot, the message also lists the running lock
+/// delays. This limits the total size of the keys in that list. If not all delays fit, the follower
+/// is not told about those that expire soonest.
 const OFFER_BYTES_MAX: usize = 256 << 10;
 
 /// A running lock delay, in the form in which it is sent to another server.
@@ -28,17 +29,18 @@ pub struct LockDelay {
     pub left_ms: u64,
 }
 
-/// The time at which the lock delay of each key expires, measured from the start of this server's
-/// process. For example, a delay that has 5 seconds left when it is loaded at startup is stored as
-/// 5 seconds.
+/// The time at which the lock delay of each key expires. The times are on this server's monotonic
+/// clock, which starts at zero with the process, so a jump of the wall clock cannot end a delay
+/// early.
 #[derive(Debug, Default)]
 pub(crate) struct LockDelays(Deadlines<Key>);
 
 impl LockDelays {
-    /// Loads the lock delays that a snapshot contains, with the time that remains at `now_ms`.
+    /// Loads the lock delays that are stored in the state `view`. Call this when the server starts.
     ///
-    /// `now_ms` is on the clock of the stored deadlines: the cluster's own clock if its data format
-    /// has one, and otherwise the wall clock.
+    /// `now_ms` is the current time, and must be on the same clock as the stored deadlines. Newer
+    /// data formats store deadlines as the number of milliseconds for which the cluster has run.
+    /// Older formats store wall-clock times.
     pub fn saved(view: &View, now_ms: u64) -> LockDelays {
         let mut delays = LockDelays::default();
         let remaining = view.sessions().lock_delays.remaining(now_ms);
@@ -66,8 +68,9 @@ impl LockDelays {
         }
     }
 
-    /// Records the remaining time of the lock delays that a replayed entry started. `age_ms` is
-    /// the age of that entry when the server starts.
+    /// Restores lock delays after a restart, while the server replays its log. `events` are the
+    /// changes that one log entry made, and `age_ms` is how long ago that entry was written. If the
+    /// entry ended a session, the session's keys get whatever remains of their lock delay.
     pub fn replay_events(&mut self, age_ms: u64, events: Vec<Event>) {
         for event in events {
             if let Event::Session {
@@ -86,8 +89,9 @@ impl LockDelays {
         }
     }
 
-    /// Returns the lock delays that have not expired yet. The leader includes them in the message
-    /// that tells a follower to fetch a snapshot.
+    /// Returns the lock delays that have not expired yet, for the leader to send to a follower that
+    /// must fetch a snapshot. That follower skips the log entries that started the delays, but has
+    /// to enforce the delays if it becomes the leader.
     pub fn for_offer(&self, now: Duration) -> Vec<LockDelay> {
         let mut key_bytes = 0;
         let mut delays = Vec::new();

@@ -74,16 +74,18 @@ impl Apply {
         StateHash {
             index: self.store.at().0,
             chain: self.store.chain(),
-            // Servers compare hashes of their state to detect that they have diverged. `is_decided`
-            // declares a hash to be the correct one, so that a follower with a different hash must
-            // stop. This function only reports the local hash, and cannot make that claim. The
-            // leader sets the flag when it sends its hash in a heartbeat.
+            // `is_decided` tells followers that this hash is the correct one, and that they must
+            // stop if theirs differs. Only the leader sets it, in its heartbeats, after it has
+            // asked the other servers for their hashes.
             is_decided: false,
         }
     }
 
-    /// Applies entries in order and returns the events. `now` is the time of the replica's clock.
-    /// Passes the outcome of each command to `answer`, with the origin of its write.
+    /// Applies `entries` to the state in order, and returns events that describe what has changed.
+    /// `now` is the time on this server's monotonic clock.
+    ///
+    /// Calls `answer` with the outcome of each command. `answer` also gets the command's `Origin`,
+    /// an id by which it can find the client request that waits for the outcome.
     ///
     /// # Errors
     /// Fails if an entry cannot be decoded or needs a newer version, or if the state differs from

@@ -14,9 +14,10 @@ use crate::fatal::Fatal;
 /// Converts the log entries that are in data format 1 to format 2. `snapshot` is the format of the
 /// snapshot that precedes `entries`, if there is one.
 ///
-/// Both formats begin with the same marker byte, so entries are told apart by their Raft term. Each
-/// start of a server begins a new term, and a server that uses format 2 then writes a `PutServer`
-/// command. All terms before that of the first `PutServer` are therefore in format 1.
+/// An entry does not say which format it has, so this function looks for the point where the server
+/// was upgraded. The command `PutServer` exists only in format 2, and an upgraded server writes it
+/// in the Raft term that begins when the server starts. So the entries of all terms before the
+/// first `PutServer` are taken to be in format 1.
 ///
 /// # Errors
 /// Fails if an entry is in neither format.
@@ -32,9 +33,11 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
     let first_new_term = first_new_entry.map_or(u64::MAX, |entry| entry.term);
     commands.retain(|entry| entry.term < first_new_term);
 
-    // The entries before the first `PutServer` command are normally in format 1. But a freshly
-    // installed server writes format 2 from the start, and may have stopped before its first
-    // `PutServer`. So if there is no snapshot and all entries decode as format 2, leave them alone.
+    // `commands` holds the entries that we are about to convert, because they seem to date from
+    // before an upgrade to data format 2. But a freshly installed server writes format 2 from the
+    // start, and its earliest entries can end up in this list too. Converting them would fail or
+    // corrupt them. So do nothing if there is no snapshot and all of them already decode as format
+    // 2.
     let is_fresh_install = snapshot.is_none()
         && commands
             .iter()

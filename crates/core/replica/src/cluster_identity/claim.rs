@@ -36,16 +36,19 @@ pub enum Claim {
     /// Consul's servers. The value is the wall time at which it first became ready, in
     /// milliseconds.
     Ready(Reverse<u64>),
-    /// Consul's client agents may already be using this cluster. Its servers have announced by
-    /// gossip that those agents can use them, at a time when one of those agents was in the gossip
-    /// pool. The value is the wall time at which this first happened, in milliseconds.
+    /// The highest priority for serving Consul's client agents: those agents may already be using
+    /// this cluster, because its servers have advertised themselves while one of the agents was in
+    /// the gossip pool.
+    ///
+    /// The value is the wall time at which this first happened, in milliseconds. If two clusters
+    /// have this priority, the one with the earlier time wins.
     Held(Reverse<u64>),
 }
 
-/// A priority that no cluster can beat. If several Tribune clusters share a gossip pool, only the
-/// one with the highest priority serves Consul's client agents. `Held` means that those agents may
-/// already be using the cluster, and its value says since when. It outranks the other variants, and
-/// an earlier time outranks a later one.
+/// The highest possible priority for serving Consul's client agents. It is assigned to a server
+/// that already serves those agents but runs an older version of Tribune, which announces no
+/// priority. That server cannot give way to another cluster, so all other clusters must give way to
+/// it.
 const STRONGEST_CLAIM: Claim = Claim::Held(Reverse(0));
 
 /// Describes how a Tribune server currently relates to the Consul agents in its gossip pool, for
@@ -60,9 +63,13 @@ pub struct ServingState {
 }
 
 impl Claim {
-    /// Returns the new priority of this cluster, given its current priority `self`. If several
-    /// Tribune clusters share a gossip pool, the one with the highest priority acts as the servers
-    /// of Consul's client agents.
+    /// Returns this cluster's updated priority for serving Consul's client agents. If several
+    /// Tribune clusters share a gossip pool, only the one with the highest priority serves those
+    /// agents.
+    ///
+    /// The priority rises when the cluster becomes ready for the agents, and again when they may
+    /// have begun to use it. It falls only when the agents have been handed back to Consul's
+    /// servers.
     ///
     /// As `self`, pass the highest priority that any server of this cluster announces by gossip.
     /// Otherwise a server that has just joined would not take over the priority that its cluster
@@ -71,10 +78,13 @@ impl Claim {
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
         let consul_can_elect = serving.policy.consul_quorum == ConsulQuorum::Electable;
         let earned = match serving.policy.mode {
-            // A `Claim` ranks the Tribune clusters that compete to serve Consul's agents. This
-            // cluster is hidden from those agents (`Withdrawn`), and Consul's own servers can elect
-            // a leader, so the agents use Consul's servers. The cluster therefore loses any higher
-            // rank that it had. This is the only case in which a claim is lowered.
+            // This cluster hides from Consul's agents, and Consul's own servers can elect a leader,
+            // so the agents use those servers. The cluster must then not keep a priority that says
+            // the agents use it. Reset the priority to `Reserved`, which only says that the cluster
+            // waits to take over from Consul.
+            //
+            // Return early, because the `max` at the end of this function would prevent the
+            // decrease.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
             // This cluster hides from Consul's agents while it waits to replace Consul's servers.
             // If several Tribune clusters compete to serve those agents, `Reserved` makes this one
@@ -85,9 +95,9 @@ impl Claim {
             // advertise itself to Consul's agents either. The cluster thus has no reason to compete
             // with other Tribune clusters for serving those agents.
             None if !serving.is_offered => Claim::None,
-            // Consul's agents may use this cluster, so it competes with other Tribune clusters for
-            // serving them. This holds in the mode `Standby` too, in which the cluster refuses
-            // writes but still answers the agents' reads.
+            // This cluster can answer Consul's agents, but this server has no sign that any of them
+            // uses it. So the cluster gets the priority `Ready`. That includes the mode `Standby`,
+            // in which the cluster refuses writes but still answers reads.
             None | Some(Mode::Serving | Mode::Standby) => Claim::Ready(Reverse(wall_ms)),
         };
         self.max(earned)
@@ -116,11 +126,10 @@ impl ClaimTag {
     /// which means that `member` is not a server with `serve_consul_agents`.
     pub fn of(member: &Member) -> Option<ClaimTag> {
         Some(match member.tags.get(SERVES_CONSUL)? {
-            // This gossip tag normally holds a priority, which decides which Tribune cluster acts
-            // as the servers of Consul's client agents. Older versions of Tribune set the tag to
-            // "1" instead. If a server with such a version already presents itself to those agents,
-            // give it the highest priority. Otherwise the agents could end up using two clusters at
-            // once.
+            // Older versions of Tribune set this tag to "1", instead of to their cluster's priority
+            // for serving Consul's agents. If such a server also has the tag `role=consul`,
+            // Consul's agents already send it requests. Give it the highest priority, so that no
+            // second Tribune cluster in the gossip pool starts to serve the same agents.
             "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => ClaimTag {
                 claim: STRONGEST_CLAIM,
                 awaited: None,

@@ -26,20 +26,21 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// The cluster of a client agent, and the servers that it uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnCluster {
-    /// The agent's cluster, or `None` until it has chosen one.
+    /// The cluster that this client agent belongs to. A new agent has `None` here until it has
+    /// learned a cluster id from the gossip tags of other agents.
     id: Option<ClusterId>,
-    /// The cluster that this agent belonged to before it switched to the cluster `id`. The agent
-    /// switches back as soon as a server of the previous cluster is alive again.
+    /// If all servers of an agent's cluster are gone, the agent may move to a cluster that seems to
+    /// have replaced it. This field then holds the old cluster. If a server of the old cluster
+    /// comes back, the cluster was only down, and the agent returns to it.
     earlier: Option<ClusterId>,
-    /// The number of servers in the agent's cluster, capped at three.
+    /// The number of servers in the agent's cluster, including failed ones but not those that have
+    /// left gracefully. It is stored because, after a restart, gossip does not tell the agent about
+    /// servers that are down.
     ///
     /// If all of those servers are gone, the agent may move to a different cluster, but only to one
-    /// that has at least this many live servers. The number is stored because, after a restart,
-    /// gossip does not tell the agent about servers that are down.
-    ///
-    /// A server that fails still counts, but one that leaves gracefully does not. Counting starts
-    /// from zero when the agent moves to a new cluster. If the agent later returns to its previous
-    /// cluster, it keeps the number that it has reached.
+    /// with at least this many live servers. Otherwise, a single server that lost its data and
+    /// started a new cluster could attract the agent during a brief outage. The number is capped at
+    /// three, because a cluster of three servers is unlikely to be an accident.
     pub size: usize,
     /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,
@@ -72,8 +73,9 @@ impl OwnCluster {
         self.id
     }
 
-    /// The cluster that this agent belonged to before it switched to its current one. The agent
-    /// switches back as soon as a server of the previous cluster is alive again.
+    /// Returns the agent's previous cluster, if the agent moved to its current one because all
+    /// servers of the previous cluster were gone. The agent remembers that cluster so that it can
+    /// return if those servers were only down for a while.
     pub fn earlier(&self) -> Option<ClusterId> {
         self.earlier
     }
@@ -86,8 +88,8 @@ impl OwnCluster {
     /// True if the agent may use a server whose data belongs to `cluster`. A server without data
     /// has the nil id.
     pub fn may_use(&self, cluster: Uuid) -> bool {
-        // If the agent's cluster exists only in memory, accept any cluster id, because the servers
-        // get a new one each time they restart.
+        // Servers in dev mode (`is_temporary`) store nothing on disk, so they get a new cluster id
+        // each time they restart. An agent of such a cluster must therefore accept any id.
         self.id
             .is_none_or(|own_id| own_id.is_temporary || own_id.id == cluster)
     }
@@ -136,9 +138,12 @@ impl OwnCluster {
         is_as_large.then_some(candidate)
     }
 
-    /// Returns how many live servers another cluster must have before this agent switches to it.
-    /// That is the number of servers in the agent's current cluster, `own_id`. Servers that do not
-    /// gossip a cluster id are included in that number.
+    /// If all servers of the agent's cluster `own_id` are gone, the agent may move to a cluster
+    /// that has replaced it. This returns how many live servers the replacement must have, which is
+    /// the number of servers in `own_id`. A smaller cluster may just be one server that lost its
+    /// data and started anew.
+    ///
+    /// Servers that gossip no cluster id are counted too, because they may belong to `own_id`.
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
@@ -160,19 +165,18 @@ impl OwnCluster {
                 .any(|server| server.has_uuid_of(cluster))
         };
         // `earlier` is the cluster to which the agent returns if that cluster's servers come back.
-        // Set it to the cluster that the agent is leaving, with one exception. If `earlier` is
-        // already set from a previous move, and gossip lists no server of the cluster that the
-        // agent is leaving, keep the old value.
+        // Remember the cluster that the agent is leaving there.
+        //
+        // If the agent has moved before, `earlier` already names a cluster, and only one can be
+        // remembered. Overwrite it only if gossip still lists a server of the cluster that the
+        // agent is leaving. Otherwise, nothing suggests that this cluster is more likely to come
+        // back than the remembered one.
         if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
         self.id = Some(successor);
-        // The agent has just left its cluster for the cluster `successor`. Reset `size`, the number
-        // of servers in the agent's cluster, so that `update` counts the servers of `successor`
-        // from zero.
-        //
-        // `update` moves an agent back to its former cluster if a server of that cluster is alive.
-        // It will not undo this move, because every live server belongs to `successor`.
+        // `size` is the number of servers in the agent's cluster, and `update` normally only raises
+        // it. Reset it, so that the count from the old cluster does not carry over to the new one.
         self.size = 0;
         self.update(members, datacenter);
     }
@@ -207,7 +211,8 @@ impl OwnCluster {
         self.update_servers(&servers, has_live_old_server);
     }
 
-    /// Counts the servers of the agent's cluster, provided that one of them is alive.
+    /// Updates `size`, the remembered number of servers in the agent's cluster. While none of those
+    /// servers is alive, the old value is kept, because gossip may then list only some of them.
     fn update_size(&mut self, servers: &[PoolServer]) {
         let Some(id) = self.id else {
             return;
@@ -235,9 +240,10 @@ impl OwnCluster {
             // to a different cluster.
             (_, ClusterTag::Unknown) => true,
             // The agent has not chosen a cluster yet, and a live server runs an older version of
-            // Tribune that announces no cluster id. The agent may belong to the old server's
-            // cluster, but cannot tell which other servers are in that cluster. So for now, avoid
-            // every server that has a `cluster` gossip tag.
+            // Tribune, which announces no cluster id. The agent uses that old server. A server that
+            // does announce a cluster id might belong to a different cluster, and the agent has no
+            // way to check. Do not use such a server, or the agent's requests could be split
+            // between two clusters.
             (None, _) if has_live_old_server => false,
             // The gossip pool may contain several clusters, and the agent has not decided yet which
             // one it belongs to. While the agent is still joining the pool, it may have seen only
@@ -285,8 +291,8 @@ fn latest_identity(servers: &[PoolServer], own_id: ClusterId) -> Option<ClusterI
 }
 
 /// Chooses a cluster for an agent that does not belong to one yet. The gossip pool may contain
-/// several clusters, for example if one was started by mistake. Normally, the cluster that most
-/// agents of the datacenter announce is chosen.
+/// several clusters, for example if one was started by mistake. This function collects the cluster
+/// tags of the datacenter's agents, and lets `choose` rank the clusters.
 fn choose_cluster(members: &Members, datacenter: &str) -> Option<ClusterId> {
     let agents = members
         .values()
@@ -308,9 +314,12 @@ const REPLACED_AFTER: Duration = Duration::from_secs(10);
 /// operator has rebuilt the cluster from scratch.
 #[derive(Debug, Default)]
 pub struct Replacement {
-    /// The names of the agents that `retry_join` has reached. This agent only switches to another
-    /// cluster if one of that cluster's servers is listed here. The set is cleared whenever a
-    /// server of the agent's current cluster is alive.
+    /// The names of the agents that `retry_join` has reached since this agent last saw a live
+    /// server of its own cluster.
+    ///
+    /// This agent moves to another cluster only if one of that cluster's servers is in this set.
+    /// The operator has configured the `retry_join` addresses, so a server found there is probably
+    /// meant to replace the old servers.
     joined_names: BTreeSet<String>,
     /// The time at which the agent will switch to another cluster, because all servers of its
     /// current cluster are gone. The switch is cancelled if one of them comes back first.
@@ -318,14 +327,18 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Records that `retry_join` has led to the agent with this name.
+    /// Records that this agent has reached the agent `name` at one of its `retry_join` addresses.
+    /// If this agent's own servers are gone, it may move only to a cluster that it has reached in
+    /// this way.
     pub fn joined(&mut self, name: &str) {
         if self.joined_names.len() < JOINED_NAMES_MAX {
             self.joined_names.insert(name.to_owned());
         }
     }
 
-    /// The time of the next call of [`Replacement::update`], unless the pool changes before.
+    /// If the agent is about to move to another cluster because its own servers are gone, returns
+    /// the time at which the move is due. The caller must call [`Replacement::update`] at that
+    /// time, as well as after each change in the gossip pool.
     pub fn next_deadline(&self) -> Option<Duration> {
         self.due_at
     }

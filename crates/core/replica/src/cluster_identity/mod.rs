@@ -25,8 +25,10 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// The gossip tag in which an agent announces its cluster.
 pub const CLUSTER: &str = "cluster";
 
-/// A cluster with at least this many servers is assumed not to have been started by mistake. Agents
-/// that choose between several clusters therefore trust it even if it has only just started.
+/// A cluster with at least this many servers is assumed not to have been started by mistake. This
+/// matters when a new agent finds several clusters in the gossip pool and must pick one. The agent
+/// avoids a newly started cluster, which might be an accident, unless that cluster has this many
+/// servers.
 const SERVERS_USUAL: usize = 3;
 
 /// What an agent announces about its cluster in the [`CLUSTER`] tag.
@@ -41,9 +43,11 @@ pub enum ClusterTag {
     /// The agent belongs to a cluster that is only a few minutes old and has no user data. Its
     /// servers may still discard that cluster, and join an existing one that they find in the pool.
     New(ClusterId),
-    /// The agent belongs to a cluster that is permanent: its servers will never discard it by
-    /// themselves in order to join a different cluster. A cluster usually becomes permanent once it
-    /// has user data or is more than a few minutes old.
+    /// The agent belongs to this cluster, and the cluster is there to stay.
+    ///
+    /// A server that has started a cluster by mistake discards it when it finds the existing one.
+    /// This variant says that this can no longer happen, for example because the cluster has user
+    /// data or is more than a few minutes old.
     Of(ClusterId),
 }
 
@@ -60,9 +64,11 @@ pub struct ClusterId {
     pub is_temporary: bool,
 }
 
-/// The whole gossip tag of a server that has no cluster yet.
+/// The value of the `cluster` gossip tag on a server that has not joined or started a cluster yet.
 const EMPTY: &str = "none";
-/// The word in the gossip tag that marks a cluster which has only just started.
+/// A word in the `cluster` gossip tag. It marks a cluster that is only a few minutes old and has no
+/// user data. Such a cluster may have been started by mistake, so other agents prefer to join an
+/// older one.
 const NEW: &str = "new";
 /// The word in the gossip tag that marks a cluster which exists only in memory.
 const TEMPORARY: &str = "dev";
@@ -168,17 +174,19 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     Some([own_cluster, other_cluster])
 }
 
-/// True if the agents of `cluster` are expected to leave it and join the cluster `other`, without
-/// an operator's help.
+/// The gossip pool contains two clusters, `cluster` and `other`. Returns true if the agents of
+/// `cluster` are expected to move to `other` automatically, so that no operator needs to step in.
+/// They do so if `cluster` has no live server left, or if it is a new, empty cluster with a single
+/// server.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
-        // `cluster` has no live server. We expect its client agents to move to the second cluster
-        // (`other`) by themselves, so no operator needs to step in.
+        // No server of `cluster` is alive. Client agents that have lost all their servers can move
+        // to a replacement cluster automatically, so we expect them to join `other`.
         [] => true,
-        // The only live server of `cluster` has just started and has no user data. Such a server
-        // discards its data and joins the second cluster (`other`) by itself, if `other` has user
-        // data or is more than a few minutes old. This happens only if neither cluster runs in dev
-        // mode.
+        // `cluster` has a single live server, is only minutes old, and has no user data, so it was
+        // probably started by mistake. That server will discard it and join `other`, provided that
+        // `other` is permanent and stored on disk. A server in dev mode (`is_temporary`) never does
+        // this.
         [ClusterTag::New(only)] if !only.is_temporary => is_established_on_disk(members, other),
         _ => false,
     }
@@ -203,8 +211,15 @@ fn live_server_tags(members: &Members, cluster: ClusterId) -> Vec<ClusterTag> {
         .collect()
 }
 
-/// Chooses the cluster for an agent that has none yet: normally the one that most agents belong to.
-/// `pool` yields the tag of each agent, together with its status if the agent is a server.
+/// Chooses a cluster for an agent that has none yet. The gossip pool may contain several clusters,
+/// for example if one was started by mistake.
+///
+/// A cluster that is stored on disk is preferred to one in dev mode, and a cluster that is likely
+/// to last is preferred to one that has only just started. Among equals, the cluster with the most
+/// agents wins.
+///
+/// For each agent, `pool` yields the cluster that the agent announces by gossip, together with its
+/// status if the agent is a server.
 pub(crate) fn choose(
     pool: impl Iterator<Item = (ClusterTag, Option<PoolStatus>)>,
 ) -> Option<ClusterId> {

@@ -24,10 +24,11 @@ pub struct OtherServers {
     /// has won that role, this is its id, and this server does not advertise itself to those
     /// agents.
     pub winner: Option<Uuid>,
-    /// The names of the servers of the Tribune cluster that serves Consul's client agents instead
-    /// of this cluster. The set is empty if this cluster does not have to give way to another. If
-    /// gossip lists no server of the other cluster, the set holds that cluster's id in place of
-    /// names.
+    /// Only one Tribune cluster in a gossip pool may serve Consul's client agents. If that is a
+    /// different cluster from this one, this set names its servers, so that diagnostics can show
+    /// them to the operator. Otherwise the set is empty.
+    ///
+    /// If gossip lists no server of that cluster, the set holds the cluster's id instead.
     pub preferred: BTreeSet<String>,
     /// The id of another Tribune cluster that Consul's client agents were using before this server
     /// restarted. It becomes `None` once gossip lists a server of that cluster again.
@@ -43,11 +44,9 @@ pub struct OtherServers {
     /// has failed or left.
     pub lists_consul_server: bool,
     /// True if a server of this cluster has seen another cluster's servers in the gossip pool, and
-    /// says so with the tag [`MET_SERVERS`]. A server that has no cluster id yet is assumed to
-    /// belong to this cluster.
-    ///
-    /// If this cluster has only just started, its leader may respond by putting it in standby (a
-    /// mode that rejects writes), because the other cluster may hold the real data.
+    /// says so with the tag [`MET_SERVERS`]. The other cluster may hold the datacenter's real data.
+    /// So if this cluster has only just started, its leader puts it in standby, a mode that rejects
+    /// writes.
     pub were_met: bool,
 }
 
@@ -85,10 +84,10 @@ impl OtherServers {
             found.lists_consul_server |= Program::of(member).is_consul_server();
             let cluster_and_claim = cluster_and_claim_of(member);
             let is_awaited = cluster_and_claim.is_some_and(|(id, _)| found.awaited == Some(id));
-            // `awaited` is another Tribune cluster, which Consul's agents were using when this
-            // server last ran. That cluster may still exist, so this server does not serve those
-            // agents until it knows the cluster's state. If `member` is a server of that cluster,
-            // the state is known and the wait ends. This holds even if `member` has left.
+            // `awaited` is another Tribune cluster, which Consul's agents were using before this
+            // server restarted. This server does not serve those agents until gossip has told it
+            // what became of that cluster. Any news about one of that cluster's servers ends the
+            // wait, even the news that the server has left the pool.
             if is_awaited {
                 found.awaited = None;
             }
@@ -104,11 +103,10 @@ impl OtherServers {
             }
         }
 
-        // A gossip pool may contain several Tribune clusters (`contenders`), but only one may serve
-        // Consul's client agents. Each cluster announces a priority by gossip, and the highest
-        // wins. Look up the priority of our own cluster. It is `None` if none of our servers
-        // announces both a cluster id and a priority yet. No rival is then declared the winner on
-        // the basis of its priority.
+        // A gossip pool may contain several Tribune clusters (`contenders`), but only the one with
+        // the highest priority may serve Consul's client agents. Look up the priority of our own
+        // cluster, to compare it with the others below. It is `None` if our servers have not
+        // announced their cluster id and priority yet, and the comparison is then skipped.
         let own_ranked_claim = own_cluster
             .and_then(|id| contenders.get(&id))
             .map(|contender| contender.claim);
@@ -123,30 +121,28 @@ impl OtherServers {
             found.winner = Some(id);
             found.preferred = strongest.servers;
         } else if let Some(id) = found.awaited {
-            // Consul's client agents were using the cluster `id` before this server restarted.
-            // Assume that they still do, and record that cluster as the one that serves them
-            // (`winner`).
+            // Consul's client agents were using the Tribune cluster `id` before this server
+            // restarted, and gossip has no news of that cluster yet. Assume that it still serves
+            // those agents, so that our own cluster does not start to serve them too.
             //
-            // `preferred` should name the winner's servers, but gossip lists none. Store the
-            // cluster's id instead. That gives diagnostics something to show, and an empty set
-            // would mean that no other cluster has won.
+            // Diagnostics show `preferred` to the operator as the servers that the agents use. We
+            // do not know those servers' names, so store their cluster's id instead.
             found.winner = Some(id);
             found.preferred = [id.to_string()].into();
         }
         found
     }
 
-    /// True if this cluster is new, has seen another cluster's servers in the gossip pool, and its
-    /// leader has not decided yet whether to go into standby (a mode that rejects writes).
-    /// Meanwhile, this cluster must not answer Consul's agents, because they could read an empty
-    /// catalog and KV store.
+    /// True while a new cluster must not answer Consul's agents, because it has seen another
+    /// cluster's servers in the gossip pool. The other cluster may hold the real data, and the
+    /// agents would read an empty catalog and KV store here. This lasts until the leader has stored
+    /// a `mode`, which says whether this cluster may be used.
     ///
-    /// The result is always false if Consul's agents already use this cluster. Otherwise, those
-    /// agents would lose their servers as soon as a newly added server reported seeing another
-    /// cluster.
+    /// A cluster that had already offered to serve Consul's agents is exempt, because it would
+    /// otherwise cut off agents that depend on it.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
-        // The leader of a new cluster decides whether the cluster accepts writes or goes into
-        // standby, and stores the result as `mode`. So `mode` is `None` until it has decided.
+        // `mode` says whether this cluster may be used or must stay in standby. It is `None` until
+        // the leader has stored that decision.
         let has_decided = mode.is_some();
         let has_met_other_servers = self.were_met;
         !has_decided && has_met_other_servers && self.own_claim == Claim::None
@@ -163,13 +159,12 @@ fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     Some((cluster_id_of(member)?, tag.claim))
 }
 
-/// Returns true if this cluster must leave the serving of Consul's client agents to a rival Tribune
-/// cluster. Each cluster has a priority for that role: `own_claim` is ours, and `strongest_claim`
-/// is the rival's.
+/// Returns true if this cluster must let a rival Tribune cluster serve Consul's client agents.
+/// `own_claim` is our priority for serving them, and `strongest_claim` is the rival's.
 ///
-/// The caller has already found that the rival ranks first, using tie-breakers if the priorities
-/// are equal. So a tie normally returns true as well. It returns false if both priorities are
-/// `Claim::None` or `Claim::Reserved`, because then neither cluster is trying to serve the agents.
+/// The caller has already ranked the rival first, using tie-breakers if the priorities are equal.
+/// With equal priorities, we give way only if both clusters are ready to serve the agents or
+/// already do. If neither is that far, there is no conflict to resolve.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
     strongest_claim > own_claim || wants_to_serve

@@ -21,7 +21,8 @@ pub(super) struct ElectionTimeout {
     term: u64,
     /// The number of ticks that this candidate waits for missing votes.
     vote_ticks: u32,
-    /// The number of ticks that this candidate waits once a voter has refused its vote.
+    /// If a voter has rejected this server's request for a vote, the server waits this many ticks
+    /// before it starts another election.
     refused_ticks: u32,
     /// The number of elections that this server has started since it last knew a leader.
     candidacies: u32,
@@ -38,16 +39,18 @@ impl ElectionTimeout {
             StateRole::Leader => return false,
             // Followers time out one after the other, so that they do not split the vote.
             StateRole::Follower => ELECTION_TICKS + voters_ahead(raft),
-            // Other servers ignore a pre-vote while their leader may still hold a lease. A
-            // pre-vote changes no state, so it can be repeated at every tick.
+            // Repeat the pre-vote at every tick. Other servers ignore a pre-vote until the old
+            // leader's lease has expired, so frequent retries let the election start as soon as
+            // possible. The retries are harmless, because a pre-vote changes no state.
             StateRole::PreCandidate => 1,
             StateRole::Candidate => self.candidate_ticks(raft, entropy),
         };
         raft.promotable() && raft.election_elapsed >= timeout_ticks as usize
     }
 
-    /// Returns how many ticks a candidate waits before it starts another election. The waits are
-    /// drawn at random, once in each term.
+    /// Returns how many ticks a candidate waits before it starts another election. The wait is
+    /// random, so that two candidates do not keep splitting the vote. It is chosen anew for each
+    /// term, and is shorter once a voter has rejected this candidate.
     fn candidate_ticks(&mut self, raft: &Raft<Tail>, entropy: &mut ChaCha12Rng) -> u32 {
         if self.term != raft.term {
             self.term = raft.term;
@@ -66,7 +69,9 @@ impl ElectionTimeout {
     }
 }
 
-/// The number of voters that start an election before this server when the leader is lost.
+/// When the leader is lost, the remaining voters start elections one after another, in ascending
+/// order of their Raft ids. This returns the number of voters whose turn comes before this
+/// server's.
 fn voters_ahead(raft: &Raft<Tail>) -> u32 {
     let voters = raft.store().members.voters.iter();
     let earlier = voters.filter(|id| **id < raft.id && **id != raft.leader_id);

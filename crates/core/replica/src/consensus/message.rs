@@ -25,8 +25,9 @@ pub struct RaftMessage {
     pub term: u64,
     /// The term of the entry at `index`.
     pub log_term: u64,
-    /// In an append, the index of the entry before `entries`. Otherwise usually the last index in
-    /// the sender's log.
+    /// A log index, whose meaning depends on `kind`, as in the `raft` crate. For example, in an
+    /// append it is the index of the entry before `entries`, and in a vote request it is the last
+    /// index in the sender's log.
     pub index: u64,
     /// The commit index of the sender.
     pub commit: u64,
@@ -226,11 +227,12 @@ impl RaftMessage {
     }
 }
 
-/// The entries that this server has sent or acknowledged since the last tick.
+/// Remembers the Raft appends and acknowledgements that this server has recently sent, so that it
+/// can drop duplicates of them.
 ///
-/// A follower that was paused answers many heartbeats at once, and each answer makes the leader
-/// send the same entries again. Such repeats are dropped until the next tick, so entries that were
-/// really lost are still resent after the next heartbeat.
+/// For example, a follower that was paused answers many heartbeats at once, and each answer makes
+/// the leader send the same entries again. The record is cleared at each tick, so a message that
+/// was really lost can be sent again after that.
 #[derive(Debug, Default)]
 pub(super) struct SentEntries {
     /// The Raft append messages that this leader has sent since the last tick. They are remembered
@@ -241,7 +243,8 @@ pub(super) struct SentEntries {
     acknowledged: Option<(u64, u64)>,
 }
 
-/// The fields in which two appends must agree to count as duplicates.
+/// Identifies an outgoing Raft append message. Raft sometimes produces the same append several
+/// times, and the leader uses this key to send only one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct AppendKey {
     recipient: u64,
@@ -266,7 +269,8 @@ impl SentEntries {
         messages.retain(|message| !self.repeats_acknowledgement(message));
 
         let mut seen_in_this_call = BTreeSet::new();
-        // Go through the messages backwards, so that the last of several equal appends is kept.
+        // If several appends carry the same entries, keep only the last, because it has the newest
+        // commit index. To find the last one first, go through the messages backwards.
         messages.reverse();
         messages.retain(|message| match &message.body {
             MessageBody::Raft(raft) if raft.kind == MessageKind::Append => {
@@ -284,8 +288,10 @@ impl SentEntries {
         });
         messages.reverse();
 
-        // Record the appends, so that duplicates are dropped until the next tick. Empty appends are
-        // left out, because one that looks like a duplicate may carry a newer commit index.
+        // Remember the appends that this leader is about to send. If Raft produces them again
+        // before the next tick, they will be dropped as duplicates. Do not remember appends without
+        // entries, because Raft uses those to announce a new commit index, and each of them must be
+        // sent.
         self.appends.extend(
             seen_in_this_call
                 .into_iter()
@@ -294,8 +300,8 @@ impl SentEntries {
         messages
     }
 
-    /// True if `message` acknowledges the same entry as the last acknowledgement. Also records it
-    /// for the next comparison.
+    /// True if `message` is an acknowledgement that this follower has just sent to the leader
+    /// already, so that it can be dropped. Also remembers the acknowledgement for the next call.
     fn repeats_acknowledgement(&mut self, message: &ServerMessage) -> bool {
         let MessageBody::Raft(raft) = &message.body else {
             return false;

@@ -89,7 +89,8 @@ pub(crate) struct Consensus {
     election_timeout: ElectionTimeout,
     /// Messages to send now.
     outgoing: Vec<ServerMessage>,
-    /// Recognizes messages with entries that were just sent, so that they are not repeated.
+    /// The appends and acknowledgements that this server has sent since the last tick. The `raft`
+    /// crate often produces duplicates of these messages, and this record is used to drop them.
     sent_entries: SentEntries,
     /// Messages to send once the `Ready` with this number is durable.
     after_sync: VecDeque<(u64, ServerMessage)>,
@@ -166,8 +167,9 @@ impl Consensus {
         Ok(())
     }
 
-    /// True if a majority has elected this server. The server acts as the leader only once it has
-    /// applied an entry of its own term.
+    /// True if Raft has elected this server as the leader. This does not yet mean that the server
+    /// can handle requests: it must first apply an entry of its own term, so that its state
+    /// includes all earlier writes.
     pub fn is_elected(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
@@ -272,7 +274,8 @@ impl Consensus {
         }
     }
 
-    /// The end of the log and the newest snapshot.
+    /// Returns Raft's in-memory storage, which holds the newest log entries and a description of
+    /// the newest snapshot.
     pub fn tail(&self) -> &Tail {
         self.node.store()
     }
@@ -290,13 +293,14 @@ impl Consensus {
         message.index <= self.committed() || self.term_of(message.index) == Some(message.log_term)
     }
 
-    /// True while the disk writes a batch.
+    /// True while log entries or Raft's hard state are being written to the disk.
     pub fn is_writing(&self) -> bool {
         self.in_flight_number.is_some()
     }
 
-    /// True if the disk has been writing one batch of log entries for half a second. This server
-    /// applies no entries until that write has finished.
+    /// True if the current write of log entries to the disk has taken at least half a second. This
+    /// server applies no entries until that write has finished, so callers use this to stop clients
+    /// from waiting for the local state to catch up.
     pub fn has_slow_disk(&self) -> bool {
         self.writing_ticks >= ELECTION_TICKS
     }
@@ -376,8 +380,9 @@ impl Consensus {
             entries: Vec::new(),
             entropy: fork_entropy(&mut self.entropy),
         })?;
-        // Tell the new Raft instance who the leader is. Otherwise it could vote for another server
-        // at once, which would break the leader's lease.
+        // `next` is a fresh Raft instance that replaces the current one, and it starts without a
+        // known leader. Tell it who the leader is. Otherwise it could vote for another server at
+        // once, while the leader still relies on its lease.
         next.node.raft.leader_id = self.leader();
         next.durable_term = self.durable_term;
         *self = next;

@@ -21,18 +21,22 @@ use crate::request_types::{ClusterError, RequestId};
 /// again, because the network may have lost a message.
 const RESEND_AFTER: Duration = Duration::from_millis(500);
 
-/// How long a read waits for this server's state to catch up, once a quorum has confirmed the
-/// leader. After this time, the query is also sent to the leader. A server that keeps up needs only
-/// a few milliseconds.
+/// How long a consistent read waits for this server to apply the latest committed entries. After
+/// this time, the server forwards the read to the leader, but keeps waiting for its own state too,
+/// and uses whichever answer is ready first. A server that keeps up needs only a few milliseconds.
 const OWN_STATE_WAIT: Duration = Duration::from_millis(250);
 
-/// How long the leader has to answer a query before the query is sent again. Once a quorum has
-/// confirmed the leader for a read, the read also waits at least this long before it fails.
+/// A server that lags behind forwards consistent reads to the leader. If the leader does not answer
+/// within this time, the server forwards the read again.
+///
+/// The deadline of a read is also extended by up to this much, so that the leader has time to
+/// answer before the read fails.
 const QUERY_WAIT: Duration = Duration::from_secs(2);
 
-/// The maximum total size of the queries that are kept in case this server lags and the leader has
-/// to answer them. A read beyond this limit is never sent to the leader, and waits until this
-/// server has caught up.
+/// A server keeps the encoded query of each waiting consistent read. If the server turns out to lag
+/// behind, it forwards the query to the leader, whose state is up to date. This limits the total
+/// size of the kept queries. A read whose query does not fit has to wait until this server has
+/// caught up.
 const QUERIES_BYTES_MAX: usize = 16 << 20;
 
 /// The reads that wait for a quorum to confirm the leader, or for the state to catch up.
@@ -67,10 +71,14 @@ struct UnconfirmedRead {
     query: Bytes,
 }
 
-/// A confirmed read that waits for this server's state to catch up, or for the leader's answer.
+/// A consistent read for which Raft has already determined the log index that the answer must
+/// include. The read waits until this server has applied that index. If that takes too long, the
+/// read is forwarded to the leader, which answers it from its own state.
 #[derive(Debug)]
 struct PendingRead {
-    /// The encoded query. It is empty if the query must not be sent to the leader.
+    /// The encoded query, which is forwarded to the leader if this server is too far behind to
+    /// answer it. This is empty if there was no room to keep the query, and the read is then never
+    /// forwarded.
     query: Bytes,
     /// The time at which the query is next sent to the leader.
     ask_at: Duration,
@@ -135,11 +143,12 @@ impl Reads {
         Some(number)
     }
 
-    /// Records that Raft has confirmed the reads of the batch `number`. They can be answered once
-    /// this server has applied the entry at index `committed`.
+    /// Records that Raft has confirmed the leader for the consistent reads in the batch `number`.
+    /// They can be answered once this server has applied the entry at index `committed`. If that
+    /// takes longer than `OWN_STATE_WAIT`, the reads are forwarded to the leader.
     ///
-    /// `is_stuck` is true if this server cannot apply entries because of a disk problem. The
-    /// queries are then sent to the leader without delay.
+    /// `is_stuck` is true if this server cannot apply entries because of a disk problem. Waiting is
+    /// then pointless, so the reads are forwarded at once.
     pub fn confirm(&mut self, now: Duration, number: u64, committed: u64, is_stuck: bool) {
         let ask_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
         let Some(batch) = self.unconfirmed.remove(&number) else {
@@ -179,7 +188,9 @@ impl Reads {
         }
     }
 
-    /// Returns the queries that are due to be sent to the leader, and schedules their repetition.
+    /// Returns requests that ask the leader to answer the consistent reads for which this server is
+    /// too far behind. A request or its answer may be lost, so a read that is still unanswered
+    /// after `QUERY_WAIT` is returned again.
     pub fn take_queries(&mut self, now: Duration) -> Vec<QueryRequest> {
         let remaining_ms = u64::try_from(QUERY_WAIT.as_millis()).unwrap_or(u64::MAX);
         let mut requests = Vec::new();
@@ -202,7 +213,8 @@ impl Reads {
         requests
     }
 
-    /// Processes an answer of the leader.
+    /// Handles the leader's answer to a read that this server has forwarded. If the read is still
+    /// waiting, this adds an effect that completes the read with that answer.
     pub fn receive(&mut self, response: QueryResponse, effects: &mut Vec<Effect>) {
         let QueryResponse {
             process,

@@ -16,9 +16,10 @@ use crate::message::Hello;
 /// message is the oldest is forgotten.
 const MET_MAX: usize = 256;
 
-/// How long this server ignores a server that seems to belong to another cluster, before it asks
-/// that server for its cluster id again. Asking at once would often be pointless: while a cluster
-/// forms, either side may be just about to learn the id.
+/// How long this server drops the messages of a server that has announced a different cluster id,
+/// or none, before it asks that server for its id again. The announcement may be outdated, so
+/// asking is necessary. The delay limits how often that happens, and gives a cluster that is just
+/// forming time to spread its id.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 
 /// The servers from which this one has received a `Hello` message, including servers of other
@@ -102,9 +103,11 @@ impl MetServers {
         Some(best.hello.cluster_id)
     }
 
-    /// Records that a message from a server was dropped, because the server seems to belong to
-    /// another cluster. If it is time to ask the server to describe itself again, returns its last
-    /// `Hello` message.
+    /// Records that a message from the server `id` was dropped, because that server's last `Hello`
+    /// (its self-description) placed it in another cluster.
+    ///
+    /// That `Hello` may be outdated. So after `ASK_AFTER`, this returns it for the caller to send
+    /// back. A server that receives its own `Hello` replies with a fresh one.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<&Hello> {
         let met = self.by_id.get_mut(&id)?;
         let ignored_since = *met.ignored_since.get_or_insert(now);

@@ -29,8 +29,8 @@ use crate::processes::Processes;
 /// A server counts as gone if no message from it has arrived for this long.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);
 
-/// The maximum number of other servers, such as those that ask to join the cluster, whose recent
-/// `Hello` messages are kept.
+/// The maximum number of remote servers about which this server keeps recent information, such as
+/// their `Hello` messages (self-descriptions).
 const OTHERS_MAX: usize = 64;
 
 /// A new server with the name of an existing member may be that member after a restart, or a
@@ -85,8 +85,8 @@ pub(crate) struct Membership {
 struct Introduction {
     hello: Hello,
     received_at: Duration,
-    /// When the first `Hello` message arrived from the process that sent `hello`. A restart of that
-    /// server resets this time.
+    /// When this server first heard the remote server describe itself. If the remote server
+    /// restarts, this time is reset.
     first_received_at: Duration,
 }
 
@@ -138,11 +138,11 @@ impl Membership {
     }
 
     /// True if this server's cluster has an id, while the server `id` is not a member and has
-    /// announced no cluster id.
+    /// announced that it has no cluster id.
     ///
-    /// The Raft messages of that server must be ignored, since any log that it has is left over
-    /// from a failed attempt to form a cluster. Raft could mistake that log for this cluster's,
-    /// because both start in the first term.
+    /// The Raft messages of that server must be ignored. A cluster gets its id as soon as it has
+    /// formed, so a server that has a log but no id was part of a failed attempt to form one. Raft
+    /// could mistake that log for this cluster's, because both start in the first term.
     fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
         !members.contains(id)
             && !view.system().cluster_id.is_nil()
@@ -152,8 +152,12 @@ impl Membership {
                 .is_some_and(|cluster| cluster.is_nil())
     }
 
-    /// Returns the `Hello` message of another server that already belongs to a formed cluster with
-    /// a leader, and that has the same `bootstrap_expect` as this server.
+    /// Looks for a working cluster that has formed without this server, so that this server can
+    /// give up its own attempt to form one and join that cluster instead.
+    ///
+    /// Returns the `Hello` message (self-description) of one of that cluster's members. The member
+    /// must have the same `bootstrap_expect` as this server, which suggests that they were meant to
+    /// form a cluster together.
     pub fn formed_elsewhere(&self) -> Option<&Hello> {
         let expected = self.own_hello.as_ref()?.bootstrap_expect;
         self.introduced().find(|other| {
@@ -178,20 +182,20 @@ impl Membership {
             .filter(|cluster| !cluster.is_nil())
     }
 
-    /// Returns the cluster id that this server should announce in its `Hello` messages, while it
-    /// has not received the id through Raft yet.
+    /// Returns the cluster id that this server should announce to other servers, while it has not
+    /// received the id through Raft yet. Servers ignore each other if they announce different ids.
     ///
-    /// While the leader is alive, the result is the id in the leader's last `Hello`. If the leader
-    /// has announced none, this server keeps announcing the same id as before.
+    /// While the leader is alive, this server copies the leader's id. If the leader has announced
+    /// none, this server keeps announcing the same id as before.
     ///
-    /// If the leader has gone silent, the id is taken from the last `Hello` of the leader or of a
-    /// voter, preferring recent messages. This server's own id is not used then, because it may be
-    /// a wrong guess that would make this server ignore the next leader. Learners are not
-    /// consulted, because they may have joined another cluster.
+    /// If the leader has gone silent, this server takes the id from the most recent announcements
+    /// of the leader and the voters. Keeping its previous id would be risky: if that id was a wrong
+    /// guess, this server would ignore the next leader. Learners are not consulted, because they
+    /// may have joined another cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        // Presume that this server belongs to the cluster that the leader has announced. If the
-        // leader has announced none, presume the cluster that this server has announced so far. If
-        // there is neither, return `None`, whichever cluster the voters have announced.
+        // This server's state has no cluster id yet, so take the id that the leader has announced.
+        // If the leader has announced none, keep the id that this server has announced so far, if
+        // any.
         let presumed_cluster = self.announced_cluster(leader).or(self.own_cluster())?;
         if self.is_alive(leader, now) {
             return Some(presumed_cluster);
@@ -232,7 +236,9 @@ impl Membership {
     /// cluster.
     pub fn accept(&mut self, hello: Hello, now: Duration) {
         let id = hello.server.raft_id;
-        // Tests with a fixed list of members have no `own_hello`, and store no `Hello` messages.
+        // Ignore `hello` if it describes this server itself. Tests with a fixed list of members
+        // give this server no description of its own (`own_hello`), and then every `hello` is
+        // ignored.
         let is_other_server = self
             .own_hello
             .as_ref()
@@ -282,14 +288,17 @@ impl Membership {
             system.cluster_id
         };
         // This server tells other servers that it belongs to a cluster as soon as it has a list of
-        // Raft members. It does not wait for the cluster to have a leader or an id.
+        // Raft members, even before the cluster has a leader or an id. That keeps the other servers
+        // from starting a second cluster in the meantime.
         let is_member = !members.is_empty();
 
         let has_same_candidates = own_hello.candidates.len() == candidates.len()
             && candidates
                 .iter()
                 .all(|id| own_hello.candidates.contains(id));
-        // Every field that is assigned below must be compared here.
+        // Check whether this server's description of itself (`own_hello`) has changed. Compare
+        // every field that is assigned below. Otherwise, a change to only that field would hit the
+        // early return, and other servers would not learn of it.
         let is_unchanged = own_hello.cluster_id == cluster_id
             && own_hello.recoveries == system.recoveries
             && own_hello.has_leader == has_leader
@@ -302,7 +311,9 @@ impl Membership {
             return None;
         }
 
-        // While this server is still joining the gossip pool, its `Hello` is updated but not sent.
+        // A `Hello` message introduces this server to other servers, and lets a leader add it as a
+        // member. Do not send one while this server is still joining the gossip pool. It does not
+        // know yet which clusters exist, so the wrong cluster could add it.
         self.published.is_introduced = !wanted.is_joining;
         own_hello.cluster_id = cluster_id;
         own_hello.recoveries = system.recoveries.clone();
@@ -329,9 +340,6 @@ impl Membership {
         // While the leader believes that another running server has this server's name, address or
         // node id, it keeps sending this server `InUse` refusals. If none has arrived for a while,
         // the conflict is over, so forget the refusal.
-        //
-        // A conflict can also be a false alarm. Just after this server restarts, the leader may
-        // believe that the process from before the restart is still running.
         let is_in_use = matches!(self.refused_by, Some(Refusal::InUse { .. }));
         if is_in_use && now >= self.refused_at + GONE_AFTER * 2 {
             self.refused_by = None;
@@ -391,9 +399,13 @@ impl Membership {
             .filter(|hello| !members.contains(hello.server.raft_id))
     }
 
-    /// Returns the servers to stay connected to, if they have changed: the members, and the servers
-    /// that want to join. This server's former address is included, because a copy of its data
-    /// directory may be running there.
+    /// Returns the Raft ids and addresses of the servers to stay connected to, or `None` if the
+    /// list has not changed. These are the members of the cluster, and the servers that want to
+    /// join.
+    ///
+    /// If the cluster has recorded a different address for this server, that address is included
+    /// too. Someone may have copied this server's data directory from there, and left the original
+    /// running. Connecting to the address reveals such a duplicate.
     pub fn connections(
         &mut self,
         now: Duration,
@@ -445,11 +457,12 @@ impl Membership {
     }
 
     /// True if it is time to try a silent member at its address in the replicated state, instead of
-    /// the address that it last announced. The two addresses alternate while there is no leader.
+    /// the address that it last announced. While there is no leader, this server alternates between
+    /// the two addresses.
     ///
-    /// The announced address may be wrong. Followers do not hear from each other, so if someone
-    /// starts a second process with a copy of a member's data, a follower can conclude that the
-    /// member has moved. That second process later stops, and nothing answers at its address.
+    /// The announced address may be wrong. For example, someone may briefly run a second process
+    /// with a copy of the member's data. That process announces its own address in the member's
+    /// name, and nothing answers there once it has stopped.
     fn tries_stored_address(&self, id: u64, now: Duration) -> bool {
         let silence = self
             .heard_at(id)

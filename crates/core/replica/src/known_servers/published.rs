@@ -85,8 +85,9 @@ impl DriverState {
         (is_changed, must_report)
     }
 
-    /// Returns the names of the members if they have changed. Nothing is returned for a cluster
-    /// that consists of a single server.
+    /// Returns the names of the cluster's members if they have changed since the previous call, so
+    /// that the caller can log the change. Returns `None` while the cluster has only one server,
+    /// because that list would tell the operator nothing.
     pub fn changed_names(&mut self, view: &View, members: &Members) -> Option<MemberNames> {
         if members.is_changing() {
             return None;
@@ -102,9 +103,9 @@ impl DriverState {
             learners: sorted_names(view, &members.learners),
         };
         let is_single_server = members.only().is_some();
-        // Return the member names to the caller only if they have changed since the previous call.
-        // The early return above catches most unchanged lists. But it misses those with a member
-        // that has no name in the replicated state yet, so compare the lists again here.
+        // Compare the new lists of names with the previous ones. They can be equal even though the
+        // quick check above has failed. That check expects one name for each member, but a new
+        // member has no name until its row has been written to the replicated state.
         let must_report = self.names != names && !is_single_server;
         self.names.clone_from(&names);
         must_report.then_some(names)

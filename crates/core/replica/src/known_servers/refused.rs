@@ -14,7 +14,7 @@ use crate::message::{Hello, MessageBody};
 /// its next attempt is reported again.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// The servers that were refused a short time ago.
+/// The servers that this server has recently refused to accept as members of its cluster.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedServers {
     /// The servers by their Raft ids.
@@ -53,9 +53,11 @@ impl RefusedServers {
         is_new
     }
 
-    /// Returns the `Refuse` messages that tell refused servers why they are not accepted. Only
-    /// servers that cannot work out the reason by themselves get one. A message may be lost, so
-    /// each is repeated for some time.
+    /// Returns the `Refuse` messages that tell servers why this cluster does not accept them. A
+    /// message may be lost, so each is repeated for some time.
+    ///
+    /// Some reasons need no message. For example, a server in the wrong datacenter sees the
+    /// mismatch by itself when the two servers introduce themselves.
     pub fn refusals(&self, now: Duration) -> Vec<(u64, MessageBody)> {
         if self.by_id.is_empty() {
             return Vec::new();

@@ -25,7 +25,7 @@ const REPORTS_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct AclTasks {
     /// True once this leader has checked that the built-in ACL rows exist. A restore resets it.
     pub has_built_ins: bool,
-    /// The earliest time at which expired tokens are removed again.
+    /// The earliest time at which the leader next looks for expired tokens to delete.
     expiry_due: Duration,
     /// Each agent's latest counts of the rules that tokens have used, by lowercase node name.
     reports: Cache<NodeName, UsageReport, REPORTS_BYTES_MAX>,
@@ -96,7 +96,10 @@ impl AclTasks {
                 if used.accessor != accessor {
                     return false;
                 }
-                // Agents record a client's address only for requests without a token.
+                // Check whether the response already lists this ACL rule. Requests with and without
+                // a token are tracked separately, so that a rule can be listed once for each.
+                // `used.client` tells them apart, because it is set only for requests without a
+                // token.
                 let is_without_token = used.client.is_some();
                 let is_new_rule = listed_rules.insert((is_without_token, used.rule.clone()));
                 is_new_rule || response_bytes < ANSWER_BYTES_MAX / 2

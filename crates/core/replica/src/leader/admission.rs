@@ -86,8 +86,10 @@ impl AdmissionContext<'_> {
         }
     }
 
-    /// Returns an error message if the leader must refuse a lock before it enters the log. Applying
-    /// the entry would not catch these cases, such as a running lock delay.
+    /// Returns an error message if the leader must refuse to let `session` lock `key`, for example
+    /// because the key has a running lock delay. The leader checks this before the write enters the
+    /// log. The check cannot wait until the entry is applied, because it depends on a clock, and
+    /// servers could then reach different results.
     fn refuses_lock(&self, key: &Key, session: &str) -> Option<String> {
         if self.apply.lock_delays.contains(self.now, key) {
             return Some(lock_delay_text(key));
@@ -139,7 +141,9 @@ impl Admission {
 
         let author = match self.authorize(leader.apply.view(), &write) {
             Err(denial) => return AdmissionResult::Failed(denial.into()),
-            // The permission check has already decided the outcome.
+            // The permission check has produced the client's answer, so the write needs no log
+            // entry. For example, the write is a transaction, and the answer lists the operations
+            // that were denied.
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
             // The log entry records who made the write, by the accessor id of the caller's ACL
             // token. No author is recorded if the caller is a server, or if ACLs are disabled.
@@ -182,8 +186,11 @@ impl Admission {
         AdmissionResult::Entry(stamp, Box::new(command))
     }
 
-    /// Returns the caller's permissions, and the outcome of the write if the permission check
-    /// already decides it without an entry.
+    /// Checks that the caller may make this write, and returns the caller's permissions.
+    ///
+    /// The second value is `Some` if the client can be answered at once, without a Raft log entry.
+    /// For example, a transaction with denied operations gets an ordinary response that lists those
+    /// operations.
     fn authorize(
         &self,
         view: &View,
@@ -201,9 +208,12 @@ impl Admission {
         acl::admit(view, &permissions, &write.command).map(|outcome| (permissions, outcome))
     }
 
-    /// Gives new sessions and service instances random UUIDs. In a transaction, this also checks
-    /// each lock operation. If the leader must refuse the lock, the operation is replaced by
-    /// `TxnOp::Refused`.
+    /// Gives new sessions and service instances random UUIDs. The leader must choose them before
+    /// `command` enters the log, so that all servers store the same values.
+    ///
+    /// While it goes through the operations of a transaction, this method also enforces lock
+    /// delays, which only the leader can check. An attempt to lock a key that must stay unlocked is
+    /// replaced by `TxnOp::Refused`.
     fn add_ids(&mut self, leader: &AdmissionContext<'_>, command: &mut Command) {
         match command {
             Command::Session(SessionCommand::Create(create)) if create.id.0.is_nil() => {
