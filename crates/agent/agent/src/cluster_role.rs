@@ -340,8 +340,9 @@ fn spawn_announcers(
         consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
     spawn_until(shutdown, tasks, offer_to_consul);
 
-    // A client agent saves two more facts: the cluster that it belonged to before, and the number
-    // of servers in its current cluster. A server needs neither.
+    // `own_cluster::publish` saves the cluster's id on disk. With the id, it saves the cluster that
+    // the agent belonged to before, and the number of servers. Only client agents use those two
+    // values, so this server passes placeholders.
     let earlier_cluster = None;
     let cluster_size = 0;
     let describe = move |tag: &ClusterTag| (*tag, earlier_cluster, cluster_size);

@@ -11,9 +11,9 @@ use tribune_state::{NodeName, query};
 
 /// The lower bound for `sync_coordinate_interval_min`, so that zero does not cause a busy loop.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
-/// The most agents per second, in the whole gossip pool, that compare their measured network
-/// coordinate with the one in the catalog. In a large pool, each agent therefore compares less
-/// often.
+/// Each agent periodically reads its network coordinate from the catalog, to see whether the
+/// coordinate needs an update. This is the most such reads per second for all agents together, so
+/// each agent reads less often in a large cluster.
 ///
 /// Source: Consul 2.1 documentation, "Agent configuration reference",
 /// `sync_coordinate_rate_target`.
@@ -44,7 +44,8 @@ pub async fn report(api: Arc<Api>) {
         let stored = cluster
             .read(query, Read::stale(&access.agent_token()))
             .await;
-        // This is also true if no coordinate is stored yet.
+        // Write the measured coordinate only if it differs enough from the stored one, or if the
+        // catalog has none yet. In the second case `rows` is empty, so `all` returns true.
         let has_moved =
             stored.is_ok_and(|rows| rows.iter().all(|row| coordinate.replaces(&row.coordinate)));
         if !has_moved {

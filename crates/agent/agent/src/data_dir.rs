@@ -114,7 +114,10 @@ fn retry_while_in_use<T, E: Display>(
 }
 
 /// Returns an error if this agent has replaced a Consul agent too early, while the cluster's
-/// servers still run Consul. Otherwise it never returns.
+/// servers still run Consul.
+///
+/// The caller runs this in a `select!` and stops the agent as soon as it returns. So if the agent
+/// may keep running, the future stays pending forever.
 pub async fn refuse_consul_servers(
     config: &RuntimeConfig,
     identity: &Identity,
@@ -158,8 +161,10 @@ pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: Cancellat
     }
 }
 
-/// Periodically records in the data directory how far the Raft log reaches. The last record is
-/// written when the shutdown begins.
+/// Periodically saves the last applied position of the Raft log to a separate file, and once more
+/// when the shutdown begins. At its next start, the server can then notice if its log was replaced
+/// by an older copy. This is done only in a cluster with a single server, where no other server
+/// would notice the loss.
 pub async fn mark_log(server: Server, path: PathBuf, shutdown: CancellationToken) {
     let mut last_mark = None;
     let mut is_shutting_down = false;
@@ -176,7 +181,8 @@ pub async fn mark_log(server: Server, path: PathBuf, shutdown: CancellationToken
     }
 }
 
-/// Logs that the path `removed` is missing, or, for `None`, that nothing is missing any more.
+/// Logs that the file or directory `removed` has disappeared from the agent's data directory. If
+/// `removed` is `None`, logs that the data directory is complete again.
 fn report(removed: Option<&PathBuf>, is_server: bool) {
     match removed.map(|path| path.display()) {
         None => tracing::info!("the data directory is complete again"),

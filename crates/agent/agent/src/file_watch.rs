@@ -14,8 +14,10 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::{AgentArgs, RuntimeConfig};
 use tribune_sorted::SortedMap;
 
-/// The time between two scans. A change is reported once a scan finds nothing new, because editors
-/// and tools write a file in several steps, and several files one after the other.
+/// The time between two scans of the configuration files.
+///
+/// Editors and tools often write files in several steps. So after a scan detects a change, the
+/// reload waits until two consecutive scans give the same result.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A change is reported after this many scans even if the files keep changing, because a program
@@ -51,9 +53,9 @@ impl FileWatch {
     /// Updates the list of watched files, for example to add a certificate file that the new
     /// configuration names. Call this after a successful reload.
     ///
-    /// The files are still compared with the scan that `FileWatch::start` made at the beginning of
-    /// the reload. A newly added file is not in that scan, so `FileWatch::changed` reports it as
-    /// changed.
+    /// A newly added file triggers one more reload, because `FileWatch::start` has recorded no
+    /// earlier state to compare it with. An edit of that file during the first reload is therefore
+    /// not missed.
     pub fn follow(&mut self, args: &AgentArgs, config: &RuntimeConfig) {
         self.files = ConfigFiles::new(args, config);
     }
@@ -133,7 +135,8 @@ impl ConfigFiles {
     }
 }
 
-/// Returns the paths of the certificates and keys that load balancers read only at a reload.
+/// Returns the paths of the load balancers' certificate and key files that must be watched, because
+/// a change in them takes effect only when the configuration is reloaded.
 fn balancer_files(config: &RuntimeConfig) -> Vec<&String> {
     let mut files = Vec::new();
     for balancer in &config.load_balancers {

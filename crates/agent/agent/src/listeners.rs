@@ -32,7 +32,8 @@ use crate::grpc_ports::GrpcServer;
 use crate::rlimit;
 use crate::run::spawn_until;
 
-/// The `purpose` of the gRPC ports, as messages name it.
+/// The name of the gRPC listeners in log lines and errors, for example when a port cannot be
+/// opened.
 const GRPC: &str = "gRPC";
 
 /// Publishes TLS settings to the listeners that use them.
@@ -239,7 +240,11 @@ impl Listeners {
         https::server(&config.https, "https", &self.auto_certificate).map(Some)
     }
 
-    /// Uses the prepared HTTPS certificate for new connections, and reloads the gRPC certificate.
+    /// Switches the TLS listeners to new certificates during a configuration reload.
+    ///
+    /// The HTTPS listeners get `prepared`, the result of `Listeners::prepare`. The gRPC certificate
+    /// is read here. If it is unusable, the error is logged and the gRPC port keeps its old
+    /// certificate.
     pub fn replace(&self, prepared: Option<Arc<ServerConfig>>, config: &RuntimeConfig) {
         if let Some(grpc) = &self.grpc_tls {
             match self.prepare_grpc(config) {

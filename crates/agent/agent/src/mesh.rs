@@ -252,9 +252,11 @@ struct SidecarMemory {
 }
 
 impl SidecarMemory {
-    /// Reserves the memory for `plan`, a new configuration for the proxy. If that exceeds the
-    /// memory budget, this cuts `plan` down so that it updates only the proxy's intentions, and
-    /// returns an error.
+    /// Reserves the memory for `plan`, a new configuration for the proxy.
+    ///
+    /// If `plan` exceeds the memory budget, this reduces it to an update of only the intentions,
+    /// and returns an error. The caller should still apply the reduced `plan`, so that the proxy
+    /// enforces the current rules on who may call the service.
     fn fit(&mut self, plan: &mut Plan) -> Result<(), OverBudget> {
         let intention_bytes = intention_regex_bytes(plan);
         let mut result = Ok(());
@@ -284,8 +286,8 @@ impl SidecarMemory {
         }
         // Reserve the memory for the intentions. They decide who may call the service, so they are
         // allowed to exceed the mesh's memory budget by a quarter. If even that is not enough,
-        // change `plan` so that the proxy denies all callers. No error is returned for this:
-        // `result` only says whether the complete configuration fitted into the budget above.
+        // change `plan` so that the proxy denies all callers, which is safer than keeping outdated
+        // intentions.
         let intentions_fit = self
             .reservation
             .overdraw(self.route_bytes + intention_bytes);

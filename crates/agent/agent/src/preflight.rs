@@ -35,9 +35,10 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     warnings.extend(bootstrap_entries::warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
     check_gossip_names(config)?;
-    // Check that the default gossip label has not changed since the last start, which would cut
-    // this agent off from the others. An agent that has replaced a Consul agent needs no check,
-    // because its default label is always empty.
+    // The default of `gossip_label` depends on the setting `serve_consul_agents`. If that setting
+    // has changed since the last start, the new label would cut this agent off from the others. An
+    // agent that has replaced a Consul agent is not affected, because its default label is empty
+    // either way.
     if !tribune_takeover::has_taken_over(config) {
         pool_marks::check_label(config)?;
     }
@@ -74,7 +75,8 @@ fn check_consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverErr
 fn check_gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
     let network = &config.network;
     let node = &config.node;
-    // The tags contain the node id, but only its length matters here, so a random one will do.
+    // The code below checks that this agent's gossip tags are not too long. One tag holds the node
+    // id. All node ids have the same length, so a random id can stand in for the real one.
     let node_id = None;
     let identity = Identity::fresh(node_id);
     let mut tags = self_registration::tags(config, &identity);

@@ -55,7 +55,9 @@ impl StartingAgent {
                     sd_notify::waits_for("waiting for a server");
                     agent.server_found().await;
                 } else if own_cluster::joins_others(config) {
-                    // The agent knew other agents before its restart, and rejoins them.
+                    // The agent is rejoining the agents that it knew before its restart. It cannot
+                    // answer most requests without a server, so wait briefly for one before
+                    // reporting readiness.
                     let _ = tokio::time::timeout(REJOIN_TIME_MAX, agent.server_found()).await;
                 }
                 sync_services(local).await;

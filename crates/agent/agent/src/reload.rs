@@ -89,8 +89,9 @@ impl Reloader {
             mut loaded,
             need_restart,
         } = spawn_blocking(read_files).await??;
-        // After a takeover from Consul, the data directory and the gossip label differ from what
-        // the files say, so the running values are kept.
+        // An agent that has replaced a Consul agent overrides two settings at startup: it uses a
+        // subdirectory of `data_dir`, and Consul's empty gossip label. Reading the configuration
+        // files again would undo that, so keep the values that are in use.
         let current = &self.loaded.config;
         loaded
             .config

@@ -14,7 +14,8 @@ pub fn connections_max() -> usize {
     connections_within(open_files_max())
 }
 
-/// `descriptors` is the limit on open files, or `None` if there is no limit.
+/// Returns how many connections the agent may accept if the process may open at most `descriptors`
+/// files. `None` means that there is no limit on open files.
 fn connections_within(descriptors: Option<u64>) -> usize {
     let Some(descriptors) = descriptors else {
         return CONNECTIONS_MAX;

@@ -130,7 +130,9 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     runtime.shutdown_background();
     threads.shutdown();
     match ended {
-        // A `Successor` error means that this server restarts, to join an established cluster.
+        // A server whose own cluster is new and empty may find an established cluster through
+        // gossip. It then stops with a `Successor` error. Restart the process in that case, so that
+        // the server starts over as a member of the established cluster.
         Err(error) => match error.downcast_ref::<Successor>() {
             // `start_again` replaces this process, and returns only if that fails.
             Some(successor) => Err(own_cluster::start_again(&data_dir, successor)),
@@ -456,7 +458,8 @@ impl Agent {
             executor,
         )
         .await?;
-        // A client agent that has lost its servers syncs its services again when one returns.
+        // While a client agent can reach no server, it cannot write changes of its services and
+        // checks to the catalog. Make it catch up as soon as a server is reachable again.
         participant.sync_after_loss(local.clone());
 
         // Start the watches and the load balancers.

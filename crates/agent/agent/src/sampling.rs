@@ -19,7 +19,9 @@ use tribune_state::Caller;
 /// interval is short because a server that has just started always counts as unhealthy at first.
 const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Samples until the future is dropped. `data_dir` is `None` if the server stores nothing on disk.
+/// Periodically measures this server, its cluster and the health of services, and records the
+/// results as metrics. Runs until the future is dropped. `data_dir` is `None` if the server stores
+/// nothing on disk.
 pub async fn run(server: Server, registry: Registry, data_dir: Option<PathBuf>) {
     tokio::join!(
         sample_cluster(&server, &registry, data_dir),
@@ -49,8 +51,9 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
         }
         let status = server.status();
         let commits = registry.last_interval("raft.commitTime");
-        // After a start, the server applies old log entries to catch up. These must not count as
-        // writes, so counting begins only after a first sample with a known leader.
+        // Writes and elections are counted relative to the previous sample. `previous_applied`
+        // stays 0 until such a sample has been recorded at the end of this loop, and until then
+        // both counts are reported as 0.
         let has_baseline = previous_applied > 0;
         let mut writes = 0;
         let mut elections = 0;
@@ -112,7 +115,8 @@ async fn sample_autopilot(server: &Server, registry: &Registry) {
         {
             members = reported;
         }
-        // A member has `stable_ms` only while it is healthy.
+        // The cluster is healthy if all of its servers are. `stable_ms` says how long a server has
+        // been healthy, and is `None` for an unhealthy server.
         let is_healthy =
             !members.is_empty() && members.iter().all(|member| member.stable_ms.is_some());
         healthy.set(is_healthy.into());

@@ -94,7 +94,9 @@ struct ItemName {
     part: BackupPart,
 }
 
-/// A restore always replaces `Data`. Any other part is replaced only if the file contains it.
+/// A section of a backup file. `Data` stands for everything without a variant of its own, such as
+/// KV keys and the catalog. A restore always replaces the cluster's `Data`, but replaces another
+/// section only if the backup contains that section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum BackupPart {
     Data,

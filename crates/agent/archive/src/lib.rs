@@ -67,7 +67,8 @@ pub fn verify(mut input: impl Read) -> io::Result<Meta> {
     container::read(&mut input, &mut |_undecoded_rows| Ok(()))
 }
 
-/// Reads an archive in either format, and passes each row that Tribune can store to `visit`.
+/// Reads a backup archive in Tribune's or Consul's format, and passes each row that Tribune can
+/// store to `visit`.
 ///
 /// # Errors
 /// If the archive cannot be read or is invalid, or if `visit` fails.

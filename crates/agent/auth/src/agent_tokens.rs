@@ -72,7 +72,8 @@ pub struct AgentAccess {
     pub resolver: Arc<Resolver>,
     /// The tokens that are in effect. Subscribers are notified when they change.
     pub tokens: watch::Sender<AgentTokens>,
-    /// Notified when a restore needs this agent to tell the leader which tokens it uses.
+    /// Wakes the task that tells the leader which ACL tokens this agent uses. A restore of a backup
+    /// asks for that list, so that it does not remove those tokens and lock the agent out.
     pub report_request: Notify,
     is_server: bool,
     /// The node's own token, which exists if `auto_encrypt.token` is set. It is the fallback for
@@ -183,8 +184,12 @@ impl AgentAccess {
         Ok(())
     }
 
-    /// Chooses each of the agent's tokens from `secrets`. If the `agent` or `dns` token is not set,
-    /// it may fall back to `node_token`, which comes from the setting `auto_encrypt.token`.
+    /// Chooses each of the agent's tokens from `secrets`. A token that was set through the API wins
+    /// over one from the configuration.
+    ///
+    /// `node_token` is the node's own token, from the setting `auto_encrypt.token`. A client agent
+    /// uses it if the `agent` token is not set. DNS uses it if neither the `dns` nor the `default`
+    /// token is set.
     fn effective_tokens(&self, secrets: &SecretsBySource) -> AgentTokens {
         let SecretsBySource {
             from_config,
@@ -198,7 +203,9 @@ impl AgentAccess {
         };
         let [default, agent, files, dns, recovery, replication] =
             KINDS.map(secret).map(Caller::from);
-        // A server holds all data anyway, so it needs no token for its own node.
+        // With ACLs enabled, a server acts under its own trusted identity instead of the `agent`
+        // token. Requiring a token would protect nothing, because a server has direct access to all
+        // data.
         let agent = if self.is_server && self.resolver.settings.is_enabled {
             Caller::Server
         } else {

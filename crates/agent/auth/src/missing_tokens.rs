@@ -60,7 +60,8 @@ pub(super) async fn all(
     missing
 }
 
-/// Returns true if the servers would refuse the next update of this service or check.
+/// Returns true if the ACL token of a local service or check is invalid or lacks write permission.
+/// The servers would then refuse this agent's updates of that service or check in the catalog.
 pub async fn is_refused(cluster: &dyn Cluster, node: &str, item: &Registration) -> bool {
     let need = match &item.service {
         Some(row) => Resource::Service.write(&row.service),

@@ -17,8 +17,9 @@ use tribune_state::{Command, Index, Outcome};
 use crate::agent_tokens::{AgentAccess, read_text};
 use crate::missing_tokens;
 
-/// How often the agent looks for changes to report to the leader, such as a permission that is used
-/// for the first time.
+/// The agent tells the leader which ACL permissions are used on it, so that operators can see which
+/// permissions their tokens need. This is how often the agent checks whether it has something new
+/// to tell, such as a permission that was used for the first time.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the agent reports its use of ACL permissions to the leader if nothing but the usage
 /// counts has changed.
@@ -30,7 +31,9 @@ const MISSING_INTERVAL: Duration = Duration::from_secs(5);
 /// Source: Consul 2.1 documentation, "Reset the ACL system".
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
-/// Sends usage reports to the leader and watches for the bootstrap reset file. Never returns.
+/// Periodically tells the leader which ACL permissions have been used on this agent. On a server,
+/// also watches for the file `acl-bootstrap-reset`, with which an operator allows another ACL
+/// bootstrap. Never returns.
 pub async fn run(
     configs: watch::Receiver<Arc<RuntimeConfig>>,
     access: Arc<AgentAccess>,
@@ -42,7 +45,9 @@ pub async fn run(
     let mut last_reported = None;
     let mut next_report_at = Instant::now();
     let mut missing_tokens = Vec::new();
-    // When `missing_tokens` was last computed, and the tokens that the agent had then.
+    // `missing_tokens` lists the parts of this agent, such as services and checks, that lack a
+    // valid ACL token. Remember when that list was computed and which tokens the agent had then, so
+    // that the loop can recompute it when it is old or a token has changed.
     let mut last_token_check = None::<(Instant, _)>;
     loop {
         let config = configs.borrow().clone();
@@ -68,8 +73,9 @@ pub async fn run(
             last_token_check = Some((Instant::now(), tokens.clone()));
         }
 
-        // A change in any of these values is reported at once. A new Raft term may mean a new
-        // leader, which has not seen the earlier reports.
+        // The report on used ACL permissions normally goes to the leader every `COUNTS_INTERVAL`.
+        // It is sent at once if anything in the tuple `current` has changed. The tuple includes the
+        // Raft term, because a new leader has not seen the earlier reports.
         let term = cluster.status().term;
         let current = (
             resets,

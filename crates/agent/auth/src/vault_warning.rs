@@ -6,8 +6,9 @@ use tokio::time::sleep;
 use tribune_state::View;
 use tribune_state::history::VAULT_PREFIX;
 
-/// The server periodically checks whether the KV history holds old values that Vault has written.
-/// The interval between these checks doubles until it reaches this limit.
+/// A server periodically checks whether its KV history holds old values from Vault. It warns if so,
+/// because they may be secrets that Vault meant to destroy. The interval between the checks doubles
+/// until it reaches this limit.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 

@@ -21,14 +21,15 @@ use tribune_state::acl::{AclKind, AclQuery, AclTables, Denial};
 use tribune_state::backup::tokens::{TokenUse, at_risk, fingerprint, keep_needed};
 use tribune_state::{Caller, Index, query};
 
-/// How long a restore waits for agents to tell the leader which ACL tokens they use, so that it can
-/// keep those tokens. The request travels by gossip, which reaches every member of a large pool in
-/// less time.
+/// A restore must not remove the ACL tokens that agents use, or it would lock them out. So it asks
+/// all agents by gossip to tell the leader their tokens, and waits at most this long for the
+/// answers. That is longer than gossip takes to reach every agent of a large cluster.
 const TOKEN_REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Before a restore, agents tell the leader which ACL tokens they use, so that the restore keeps
-/// them. Servers of older Tribune versions cannot say which agents have done so, and the restore
-/// then waits for this fixed time. It is enough for an agent that has just found the leader.
+/// A restore keeps the ACL tokens that agents use, so it waits until the agents have reported their
+/// tokens to the leader. A leader with an older version of Tribune cannot say whose reports are
+/// missing. The restore then waits for this fixed time instead, which lets an agent that has only
+/// just connected send its report.
 pub(crate) const BLIND_WAIT: Duration = Duration::from_millis(2500);
 
 /// Adds the tokens that must survive the restore to `restored`, the ACL rows of a backup. Returns
@@ -48,9 +49,10 @@ pub(crate) async fn keep(
         Err(ClusterError::Denied(Denial::Disabled)) => return Ok(None),
         tables => tables?,
     };
-    // A secondary datacenter normally gets global tokens back from its primary after a restore.
-    // That does not hold if the backup comes from a different cluster, because the secondary then
-    // stops replicating from its primary.
+    // In a secondary datacenter, the restore need not preserve the global tokens, because
+    // replication brings them back from the primary. But replication stops if the restored ACL data
+    // comes from an unrelated cluster. In that case, set `primary` to `None`, so that no token is
+    // expected to come back.
     let is_same_cluster = current.origin() == restored.origin();
     let primary = if is_same_cluster {
         find_primary(cluster, caller).await
@@ -71,8 +73,9 @@ pub(crate) async fn keep(
         ..TokenUse::default()
     };
 
-    // Find the current ACL tokens that the restore would remove or weaken, unless an agent reports
-    // that it uses them. If there are any, ask the agents which tokens they use.
+    // The backup may lack some current tokens, or give them fewer permissions. The restore
+    // preserves such a token if an agent uses it. If there are any such tokens, ask all agents for
+    // an up-to-date list of the tokens that they use.
     let tokens_at_risk = at_risk(&current, restored, &usage);
     let mut unreported = Unreported::Agents(Vec::new());
     if !tokens_at_risk.is_empty() {
@@ -84,8 +87,8 @@ pub(crate) async fn keep(
             &mut usage.of_agents,
         )
         .await?;
-        // Also fetch the leader's full list of tokens in use. It includes the tokens with which
-        // other datacenters replicate from this one.
+        // Agents are not the only users of tokens: other datacenters use tokens to replicate from
+        // this one. Fetch the leader's list of all tokens in use, which includes those.
         match cluster.signal(Signal::Tokens, caller.clone()).await {
             Ok(SignalOutcome::Tokens(tokens)) => usage.of_agents.extend(tokens),
             // An older server does not know this request.
@@ -114,10 +117,9 @@ pub(crate) async fn keep(
 /// Returns true if the restore could lock out an agent that has not reported which ACL tokens it
 /// uses.
 ///
-/// The restore keeps some tokens only if an agent is known to use them, and otherwise removes them
-/// or reduces their permissions. If that happens to any token, it may be one that a silent agent
-/// depends on. Tokens that are replicated from the primary datacenter do not count, because
-/// replication brings them back.
+/// The backup may lack a current token, or hold an older version with fewer permissions. The
+/// restore preserves the current version if an agent has reported using it. If any such token
+/// remains unreported, it could belong to an agent that did not answer.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
     // `at_risk` returns the ACL tokens that the restore would remove or weaken. Take out the tokens
     // that are replicated from the primary datacenter (`usage.copied`), because replication brings
@@ -203,7 +205,8 @@ async fn await_reports(
         }
         outcome => outcome?,
     };
-    // Other agents are asked for their tokens by a gossip event. Ask this agent directly, because
+    // The restore needs to know which ACL tokens each agent uses, so that it can keep them.
+    // `AskForTokens` has asked the agents by a gossip event. Ask this agent directly too, because
     // it receives no events if gossip is disabled.
     access.report_request.notify_one();
     let mut deadline = Instant::now() + TOKEN_REPORT_WAIT_MAX;
@@ -242,7 +245,8 @@ async fn await_reports(
 /// The primary datacenter from which a secondary copies its global tokens.
 struct Primary {
     datacenter: String,
-    /// The accessors of the global tokens that the secondary keeps although the primary lacks them.
+    /// The accessor ids of the global tokens that exist in this secondary datacenter but not in the
+    /// primary. If a restore removes one of them, replication cannot bring it back.
     only_in_secondary: BTreeSet<String>,
 }
 

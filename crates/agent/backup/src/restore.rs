@@ -156,7 +156,8 @@ impl CheckedArchive {
     }
 
     /// Raises the index of a full backup to at least `lowest`, so that all indexes after the
-    /// restore are above that value.
+    /// restore are above that value. A migration from Consul uses this so that clients never see an
+    /// index go backwards.
     ///
     /// # Errors
     /// If the index would have to rise, but the backup comes from a datacenter that takes part in
@@ -268,8 +269,10 @@ impl CheckedArchive {
         if let Some(changes) = &self.report.tokens {
             kept_tokens::log_warnings(changes);
         }
-        // Tell the caller if the cluster is still in standby, where it refuses ordinary writes.
-        // Ignore errors: the restore has succeeded, even if the caller may not query this.
+        // A restore does not end standby, the mode in which the cluster refuses ordinary writes. So
+        // warn the user if the cluster is in standby, unless the user asked for a restore in that
+        // mode. If the mode cannot be read, leave out the warning, because the restore itself has
+        // succeeded.
         self.report.is_in_standby =
             !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
         Ok(self.report)
@@ -333,8 +336,9 @@ fn required_level(row: &Row) -> Option<Level> {
     }
 }
 
-/// Validates an ACL row and adds it to `tables`. Returns false if the row is an auth method with
-/// which nobody can log in.
+/// Validates an ACL row from a backup, and adds it to `tables`. Returns false if the row is an auth
+/// method whose configuration Tribune cannot use, so that nobody can log in with it. Such a method
+/// is still added.
 fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool> {
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     let compiled = tribune_config::policy::compile(Arc::make_mut(&mut row));

@@ -10,7 +10,9 @@ use tribune_base::task::boxed;
 use tribune_local_services::Local;
 use tribune_membership::LanPool;
 
-/// The name of the gossip event that announces a restore. Unlike a user's event, it has no payload.
+/// The name of the gossip event that announces a restore. The event has no payload. That
+/// distinguishes it from a user's event with the same name, which is always encoded as a JSON
+/// object.
 pub const EVENT: &str = "tribune:restored";
 /// After a restore, an agent waits at least this long before it registers its services and checks
 /// again. This gives all servers time to apply the restore.

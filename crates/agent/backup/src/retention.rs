@@ -86,7 +86,9 @@ pub(super) fn delete_old(
 /// result comes from `clock`, which records the running time at past log entries. If the backup is
 /// older than those records, returns `estimated_age`.
 fn running_age(clock: Option<&AgeClock>, index: u64, estimated_age: Duration) -> Duration {
-    // The backup predates the next log entry, so it is at least as old as that entry.
+    // The backup was taken at some time between the log entries `index` and `index + 1`. Use the
+    // age of the later entry, so that the backup never seems older than it is and is not deleted
+    // too early.
     let next_entry = Index(index.saturating_add(1));
     match clock {
         Some(clock) if clock.covers(next_entry) => Duration::from_millis(clock.age_ms(next_entry)),

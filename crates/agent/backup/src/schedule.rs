@@ -69,7 +69,8 @@ fn add_gauges(server: &Server, gauges: &mut Vec<ComputedGauge>) {
 
 /// While this server leads, makes each backup that is due, and updates the replicated schedule.
 async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, long_work: &Handle) {
-    // The counter is registered only at the first failure.
+    // The metric `backup.failed`. It is created at the first failure, so a server on which no
+    // backup has failed does not report it.
     let mut failure_counter = None;
     let mut leader_changes = server.watch_leader();
     let mut prepared_config = None::<BackupConfig>;
@@ -100,7 +101,9 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         let is_due = stored
             .as_ref()
             .is_none_or(|schedule| schedule.is_due(wall_ms(), interval_ms));
-        // The schedule that the cluster should store from now on. `None` deletes it.
+        // The cluster stores the backup interval and the time of the last backup, so that a new
+        // leader knows when the next backup is due. Compute the new value of that stored schedule,
+        // and make a backup if one is due. `None` deletes the schedule.
         let updated = if !server.status().is_leader {
             // This server is not the leader, so it leaves the stored backup schedule as it is.
             stored.clone()
@@ -133,7 +136,8 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
             not_before = began + pause;
             Some(Arc::new(schedule))
         } else {
-            // No backup is due, but the configured interval may have changed.
+            // No backup is due. Only copy the configured interval into the stored schedule, in case
+            // the operator has changed it.
             stored.as_deref().map(|schedule| {
                 Arc::new(Schedule {
                     interval_ms,
@@ -195,9 +199,9 @@ fn is_leader_with_schedule(server: &Server) -> bool {
 /// Returns true if a background loop for backups must keep waking up on a timer. If this is false,
 /// the loop can sleep until the configuration or the leader changes.
 ///
-/// A timer is needed while backups are enabled. It is also needed if `must_handle_schedule` is
-/// true. That means that the cluster still stores a backup schedule, and this server, as the
-/// leader, must delete it or warn when a backup is overdue.
+/// A timer is needed while backups are enabled. A loop can also ask for one with
+/// `must_handle_schedule`, if it has work left while backups are off, such as deleting the backup
+/// schedule that the cluster still stores.
 fn needs_timer(config: &BackupConfig, must_handle_schedule: bool) -> bool {
     is_on(config) || must_handle_schedule
 }
@@ -233,9 +237,8 @@ async fn attempt(
 ) -> Schedule {
     let config = &runtime_config.backup;
     let interval_ms = whole_ms(config.interval);
-    // The time at which this backup attempt starts. It is stored in the backup schedule if the
-    // attempt succeeds, or if there was no earlier attempt. Otherwise the schedule keeps its old
-    // time.
+    // The schedule's `since_ms` is the time from which the next backup interval is counted. If this
+    // attempt succeeds, that is the time at which the attempt started.
     let since_ms = wall_ms();
     let fresh = Schedule {
         interval_ms,
@@ -286,7 +289,8 @@ async fn warn_if_late(server: &Server, configs: &Configs) {
             .backup_schedule()
             .filter(|schedule| schedule.is_late(wall_ms()));
         let is_late = late_schedule.is_some() && server.status().is_leader;
-        // Warn only at the second check in a row, so that a new leader has time to make a backup.
+        // Warn that a backup is overdue only if the previous iteration also found it overdue. That
+        // gives a newly elected leader time to make the backup first.
         let is_still_late = was_late && is_late;
         was_late = is_late;
         if is_still_late && let Some(schedule) = late_schedule {

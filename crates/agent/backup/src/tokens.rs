@@ -16,8 +16,9 @@ use tribune_watch::ConfiguredWatch;
 /// How often the agent checks whether the ACL tokens that it uses, or the leader, have changed.
 /// After a change, it tells the leader again which tokens it uses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// If the servers keep refusing the agent's list of the tokens that it uses, the agent slows its
-/// retries from `CHECK_INTERVAL` to this interval.
+/// The agent tells the leader which ACL tokens it uses, so that a restore does not remove them. If
+/// sending that list has been failing for a long time, the agent retries at this interval instead
+/// of every `CHECK_INTERVAL`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The agent tells the leader which ACL tokens it uses, so that a restore does not remove them. If
 /// sending that list fails, the agent retries every `CHECK_INTERVAL`, so that the leader gets the
@@ -42,9 +43,9 @@ pub async fn report(
         let tokens = used_token_fingerprints(&config, &access, &local).await;
         let term = cluster.status().term;
         let mut pause = CHECK_INTERVAL;
-        // A change of leader is normally detected by its Raft term, but the leader of a new cluster
-        // may happen to have the same term as the old one. So also send the list of tokens again
-        // after any period without a leader.
+        // Each new leader must be told which ACL tokens this agent uses. A new leader normally has
+        // a new Raft term, but if the cluster was rebuilt from scratch, the term may happen to be
+        // the same. So also send the tokens again after any period without a leader.
         if reported.is_some() && !cluster.contact().known_leader {
             reported = None;
         }

@@ -41,7 +41,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 const SILENT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The minimum time between two renewals. With a wrong clock, every certificate would look due.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
-/// After a reason to renew appears, the agent waits between one and two times this long.
+/// Before the agent renews its certificate, it waits for a random time between one and two times
+/// this long. All agents may need a renewal at once, as when the CA's root changes, and the wait
+/// spreads their requests out.
 const RANDOM_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause between two queries for the CA roots.
 const ROOTS_PAUSE: Duration = Duration::from_secs(1);
@@ -86,11 +88,14 @@ impl AutoEncrypt {
         if let Some(warning) = refused_names(&self.config) {
             tracing::error!("{warning}");
         }
-        // The saved certificate is used only until a new one arrives, because the configured names
-        // may have changed since it was issued.
+        // Start with the certificate that was saved on disk. The loop below still requests a new
+        // one at once, because the DNS names and IP addresses that the configuration asks for may
+        // have changed since the saved one was issued.
         self.own.0.send_replace(self.saved_certificate());
 
-        // Keeps a new certificate that is not valid yet by this machine's clock, until it is.
+        // If this machine's clock is behind, a new certificate may not be valid yet. `early` holds
+        // such a certificate until it becomes valid, and the agent meanwhile keeps using its
+        // current one.
         let mut early = EarlyCertificate::default();
         let mut has_warned = false;
         loop {
@@ -140,8 +145,9 @@ impl AutoEncrypt {
         let mut logged_reason = String::new();
         while let Err(error) = self.request(early).await {
             if delay > SILENT_DELAY_MAX && logged_reason != error.reason() {
-                // Waiting for the first certificate is normal. A failed renewal is always a
-                // warning, because the current certificate will expire whatever the cause is.
+                // While a cluster starts, it is normal that an agent has to wait for its first
+                // certificate, so log that only as information. Log any other failure as a warning.
+                // That includes every failed renewal, because the current certificate will expire.
                 let awaits_first_certificate =
                     error.is_cluster_not_ready() && self.own.0.borrow().is_none();
                 if awaits_first_certificate {

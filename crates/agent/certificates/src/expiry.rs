@@ -39,7 +39,7 @@ pub const INGRESS_GATEWAY: &str = "ingress gateway";
 /// The label in `UsedCertificate::usage` for the certificate of a front door (a load balancer with
 /// a routing table). The balancer reloads the certificate whenever its file changes.
 pub const FRONT_DOOR: &str = "front door";
-/// The `usage` of the certificates for connections between agents.
+/// The label in `UsedCertificate::usage` for a certificate that secures connections between agents.
 pub(super) const INTERNAL_RPC: &str = "internal_rpc";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -205,7 +205,8 @@ struct Warning {
     days_overdue: i64,
 }
 
-/// The warnings that applied at the latest check, all of which have been logged.
+/// The warnings about expiring certificates that have already been logged. They are remembered so
+/// that the periodic check does not log them again.
 type Warned = HashSet<Warning>;
 
 /// Logs one warning per day for each certificate that expires soon or has expired. Returns the
@@ -252,7 +253,8 @@ fn day_of(time_s: i64) -> String {
         .to_owned()
 }
 
-/// Logs expiry warnings for a program that is not an agent. Never returns.
+/// Logs a warning once a day for each of `certificates` that expires soon or has expired. This is
+/// for the standalone load balancer, `tribune lb`, which runs without an agent. Never returns.
 pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
     let mut warned = Warned::new();
     loop {

@@ -18,8 +18,9 @@ use super::versions;
 
 /// Builds the TLS settings of a listener. `name` is its configuration block, such as `https`.
 ///
-/// If no certificate file is configured, the listener presents `automatic`. While that is missing
-/// too, it refuses every client, as Consul does, since a reload may still supply a certificate.
+/// If no certificate file is configured, the listener presents `automatic`, the certificate that
+/// the agent gets from the servers through `auto_encrypt`. Having no certificate at all is not an
+/// error, because a reload may still supply one. Until then every handshake fails, as in Consul.
 ///
 /// # Errors
 /// If a file cannot be read, or the files do not match each other.

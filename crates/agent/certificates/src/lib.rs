@@ -42,11 +42,12 @@ pub struct PreparedTls {
 }
 
 impl AgentTls {
-    /// Reads the certificate files of a configuration, without using them yet.
+    /// Reads the certificate files for connections between agents, without using them yet.
     ///
     /// # Errors
     /// If the files are unusable, and TLS between agents is required or already in use. Otherwise,
-    /// unusable files only cause a warning, because they may be meant for something else.
+    /// unusable files only cause a warning, because the operator may have configured them only for
+    /// HTTPS.
     ///
     /// A server also refuses to replace a working certificate with one that other servers would
     /// reject.
@@ -175,8 +176,8 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     if !rpc.is_required(is_server) {
         // This configuration does not require TLS between agents, and its certificates may be meant
         // only for HTTPS. So it is no error if they cannot be loaded for the server port. If they
-        // can be loaded on a server, `trial` simulates a TLS handshake between two servers with
-        // these settings. A failure of that handshake is only a warning.
+        // can be loaded, servers will still try to use TLS with each other. `trial` simulates that
+        // handshake, so that the operator gets a warning if it would fail.
         let fault = match tls.load_port_tls(config) {
             Ok(port) if is_server => trial(&port, is_server),
             _ => None,
@@ -195,14 +196,16 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     // be sure that there is another agent.
     let has_peers = !is_only_server || config.join.agents.len() > 1;
     let port = tls.load_port_tls(config)?;
-    // `trial` simulates a handshake with an agent that has the same settings.
+    // Find out whether agents with these TLS settings can connect to each other. `trial` simulates
+    // the handshake between two of them, and returns the reason if it fails.
     let mut fault = trial(&port, is_server);
     if fault.is_none() && is_server {
         // Also test whether other servers would accept this certificate as that of a server.
         fault = port.own_fault();
     }
-    // A certificate that would not work between agents is an error only on a server that has peers.
-    // A client agent gets a warning, because it cannot know which CAs its servers trust.
+    // If the simulated handshake has failed, a server could not talk to the other servers, so that
+    // is an error. A server without peers gets only a warning. So does a client agent, whose
+    // servers may trust other CAs than the simulation assumed.
     match fault {
         Some(fault) if is_server && has_peers => Err(fault.into()),
         warning => Ok(warning.or(https_warning)),

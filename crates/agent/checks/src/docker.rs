@@ -101,7 +101,7 @@ pub(super) enum EngineError {
     CannotKill,
 }
 
-/// Why there is no connection to the engine.
+/// Why the agent cannot connect to the Docker daemon.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TransportError {
     #[error("{ENGINE_VARIABLE} must begin with unix:// or tcp://")]
@@ -386,11 +386,13 @@ async fn read(
 
 /// Joins the program's output. The engine sends it in parts, each after a header with its length.
 struct Parts {
-    /// The end of the output so far.
+    /// The last bytes that the program has printed, up to the size limit for a check's output.
     tail: Tail,
-    /// The bytes received so far of the next part's header.
+    /// Docker sends a program's output in chunks, each preceded by a header. These are the bytes of
+    /// the next header that have arrived so far.
     head: Vec<u8>,
-    /// How many bytes of the current part are still to come. At 0, a header comes next.
+    /// How many bytes of the current chunk of Docker's output stream have not arrived yet. At 0,
+    /// the next bytes are the header of a new chunk.
     part_bytes_missing: usize,
 }
 
@@ -426,7 +428,8 @@ impl Parts {
     }
 }
 
-/// Reads the length of a part from its header. Returns `None` if the header is incomplete.
+/// Parses the header that precedes each chunk of Docker's output stream, and returns the length of
+/// the chunk. Returns `None` if the header is incomplete.
 fn part_length(head: &[u8]) -> Option<usize> {
     let [_stream_type, _, _, _, length @ ..] = *head.first_chunk::<PART_HEAD_BYTES>()?;
     Some(usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX))

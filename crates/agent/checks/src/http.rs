@@ -280,7 +280,9 @@ fn build_request(
     Ok(request)
 }
 
-/// Reads the head and the beginning of the body. An incomplete body does not change the status.
+/// Reads the status code, the redirect location and the beginning of the body from a response. An
+/// error or a timeout while reading the body is ignored, because the status code alone decides
+/// whether the check passes.
 async fn read_answer(
     probe: &HttpProbe,
     response: Response<Incoming>,

@@ -52,8 +52,9 @@ pub struct SocketProber {
 }
 
 impl SocketProber {
-    /// Creates a `SocketProber` that calls the HTTP handlers (webhooks) of watches. These requests
-    /// follow redirects in the same way as HTTP health checks.
+    /// Creates a `SocketProber` that calls the HTTP handlers (webhooks) of watches instead of
+    /// running health checks. A webhook is an HTTP request that follows redirects, just like an
+    /// HTTP check, so the two share this code.
     pub fn for_webhooks() -> SocketProber {
         SocketProber {
             is_for_webhooks: true,

@@ -22,7 +22,8 @@ impl Tail {
         }
     }
 
-    /// Adds a part of the stream.
+    /// Appends `bytes` to the program output that is kept. If the output then exceeds `bytes_max`,
+    /// its oldest bytes are dropped.
     pub fn push(&mut self, bytes: &[u8]) {
         self.total = self.total.saturating_add(bytes.len());
         let skipped = bytes.len().saturating_sub(self.bytes_max);

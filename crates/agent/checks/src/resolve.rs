@@ -253,7 +253,8 @@ async fn run_lookup(
         return;
     };
     let work = tokio::task::spawn_blocking(move || {
-        // The permit is held until the system has answered.
+        // The permit limits how many threads wait for the operating system's resolver. Move it into
+        // this closure, so that it is held until the blocking lookup returns.
         let _permit = permit;
         let mut found = system(&host)?;
         found.truncate(ADDRESSES_MAX);

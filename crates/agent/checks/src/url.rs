@@ -47,7 +47,8 @@ const UNSAFE: &AsciiSet = &CONTROLS
     .add(b'|')
     .add(b'}');
 
-/// Replaces the password in a URL or in `host:port` with `***`, as Go's HTTP client does.
+/// Replaces the password in a URL with `***`, as Go's HTTP client does. The URL may lack a scheme,
+/// as in `user:password@host:port`.
 pub fn without_password(text: &str) -> String {
     hide_password(text, text.to_owned())
 }

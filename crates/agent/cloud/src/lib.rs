@@ -46,9 +46,9 @@ pub fn discover<'a>(
     Box::pin(async move { search(join, &Environment::of_process(), log).await })
 }
 
-/// Returns the environment variables for credentials that may have been set for another program on
-/// this machine rather than for the agent. These are the variables that some of the cloud
-/// provider's own tools read and others ignore.
+/// Returns the environment variables for credentials that an operator may have set for another
+/// program on this machine, without expecting the agent to read them. If the search for agents
+/// fails while any of them is set, `search` tries again without them.
 fn shared_variables(provider: Provider) -> &'static [&'static str] {
     match provider {
         Provider::Aws => &["AWS_DEFAULT_PROFILE", "AWS_ACCESS_KEY", "AWS_SECRET_KEY"],

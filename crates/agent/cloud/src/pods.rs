@@ -27,8 +27,9 @@ pub(crate) async fn discover(
 ) -> Result<Addresses, CloudError> {
     let field_selector = running_pods(join.value("field_selector"));
     let selection = Selection {
-        // Without `namespace`, Consul's documentation says that all namespaces are searched. We
-        // search only `default`, so that two clusters with the same labels are not merged.
+        // If `namespace` is not set, search only `default`, although Consul's documentation says
+        // that all namespaces are searched. Two separate Tribune clusters may run in different
+        // namespaces with the same pod labels, and their agents must not join each other.
         namespace: join.value("namespace").unwrap_or("default"),
         label_selector: join.value("label_selector").unwrap_or_default(),
         field_selector: &field_selector,

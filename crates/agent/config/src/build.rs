@@ -52,7 +52,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
         }),
         watches: Secret::new(settings.get("watches")),
         bootstrap_entries: Secret::new(settings.get("config_entries.bootstrap")),
-        // These two lists are read together, below.
+        // Both lists come from the `load_balancer` blocks, so one call below fills them both.
         load_balancers: Vec::new(),
         front_doors: Vec::new(),
         syncs: validation::sync::read(settings, findings),

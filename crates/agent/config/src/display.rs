@@ -119,7 +119,8 @@ fn without_login(text: &str) -> Option<String> {
     Some(format!("{through_scheme}://{HIDDEN}@{host_and_path}"))
 }
 
-/// Hides everything but the name in a list of header objects, because a value may be a password.
+/// Takes a JSON list of HTTP headers, each of the form `{"name": .., "value": ..}`, and hides every
+/// field except `name`. A header's value may be a password.
 fn without_header_values(mut headers: Json) -> Json {
     let header_objects = headers
         .as_array_mut()

@@ -22,8 +22,8 @@ pub enum ConfigError {
     /// A value that a rule forbids, possibly in combination with other values.
     #[error("{}", visible::line(.0))]
     Rule(String),
-    /// `data_dir` is not set. This mistake has its own variant because it is typical of a first
-    /// start.
+    /// `data_dir` is not set. This mistake is typical of a new user's first start, so the program
+    /// recognises this variant and also prints advice on how to start an agent.
     #[error("data_dir cannot be empty")]
     NoDataDir,
 }
@@ -51,7 +51,8 @@ impl Findings {
             .push(ConfigError::Source(shortened(text.into(), TEXT_CHARS_MAX)));
     }
 
-    /// Records a value that is invalid by itself.
+    /// Records an error about a value that is invalid whatever the other settings are, such as a
+    /// port of 70000.
     pub fn value(&mut self, text: impl Into<String>) {
         self.errors
             .push(ConfigError::Value(shortened(text.into(), TEXT_CHARS_MAX)));
@@ -100,9 +101,9 @@ pub fn shortened(text: String, chars_max: usize) -> String {
     format!("{start}[{} characters left out]{end}", count - 2 * half)
 }
 
-/// Prints a lone `Rule` or `NoDataDir` error as just its message. Otherwise, each `Source` or
-/// `Keys` error gets its own paragraph, and all remaining errors follow in one list that starts
-/// with their number.
+/// Formats the errors like Consul's messages. If the only error is a `Rule` or `NoDataDir`, just
+/// its message is printed. Otherwise, each `Source` or `Keys` error gets its own paragraph, and the
+/// other errors follow in a list under a heading such as "2 errors occurred".
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let [rule @ (ConfigError::Rule(_) | ConfigError::NoDataDir)] = self.0.as_slice() {

@@ -50,7 +50,8 @@ pub fn refusals(config: &RuntimeConfig) -> Vec<RequestError> {
         address: config.network.advertise.to_string(),
         ..NodeRow::default()
     };
-    // Nothing is run, so any seed will do.
+    // The seed is for the random choices of a running agent. The services and checks are only
+    // validated here, so any seed will do.
     let seed = [0; 32];
     tribune_agent_core::refusals(
         settings(config, node, seed),

@@ -13,7 +13,8 @@ use crate::value::{Data, Member, Position, Value};
 
 /// The end of the warning about a repeated field, or a repeated rule such as `acl = "read"`.
 const TWICE: &str = "is set twice, and only the last one counts";
-/// The end of the warning about a repeated block, such as `key "a" { .. }`.
+/// The last words of the warning for an ACL policy that contains the same block twice, such as two
+/// `key "a" { .. }` blocks.
 const MERGED: &str = "is set twice: deny overrides write, which overrides list and read";
 /// Marks a rule for all names with a given prefix, as in `key_prefix`.
 const PREFIX_SUFFIX: &str = "_prefix";

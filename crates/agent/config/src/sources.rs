@@ -207,8 +207,9 @@ impl Sources<'_> {
         let name = path.to_string_lossy();
         match (text::read(&bytes), format) {
             (Ok(text), _) => self.read_text(&name, &text, format),
-            // Like Go, tolerate invalid UTF-8 in JSON. Such bytes only parse inside strings, such
-            // as notes and descriptions.
+            // Like Go, tolerate invalid UTF-8 in a JSON file: warn, and replace the invalid bytes
+            // with U+FFFD. This can only alter the text of a string, because that character is a
+            // syntax error anywhere else.
             (Err(error @ NotText::Line(_)), Format::Json) => {
                 self.findings.warn(format!("{name}: {error}"));
                 self.read_text(&name, &String::from_utf8_lossy(&bytes), format);
@@ -219,7 +220,9 @@ impl Sources<'_> {
         }
     }
 
-    /// Parses one source, and merges its settings. `name` is a path, or `-hcl[N]` for a fragment.
+    /// Parses the text of one configuration source, and merges its settings. `name` identifies the
+    /// source in messages. It is a file's path, or for example `-hcl[0]` for the value of the first
+    /// `-hcl` flag.
     fn read_text(&mut self, name: &str, text: &str, format: Format) {
         let parsed = match format {
             // An empty file has no settings, in either language.
@@ -254,8 +257,9 @@ impl Sources<'_> {
     /// is installed with the package.
     ///
     /// The sample is read later, and would turn each machine into a standalone server, so its
-    /// conflicting settings are dropped. Its `data_dir` is dropped only if the data directory
-    /// chosen by `setup` already exists.
+    /// conflicting settings are dropped. If the data directory chosen by `setup` already exists,
+    /// the sample's `data_dir` is dropped too, so that the agent keeps using the data in that
+    /// directory.
     fn prefer_setup_over_sample(&mut self, file: &Path, file_settings: &mut Settings) {
         // Tribune's package installs a sample configuration file, `tribune.hcl`. Recognise that
         // file by its name, and by two of the values that it sets.
@@ -263,9 +267,9 @@ impl Sources<'_> {
             && file_settings.get::<i64>("bootstrap_expect") == 1
             && file_settings.get::<String>("bind_addr") == "127.0.0.1";
         let setup_data_dir = file.with_file_name("data");
-        // Check whether the configuration files that `tribune setup` generates have already been
-        // read. Those files turn on `paths_relative_to_file`, and set `data_dir` to the `data`
-        // directory next to them.
+        // The sample configuration is overridden only if files from `tribune setup` have been read
+        // before it. Recognise those files by two settings: they turn on `paths_relative_to_file`,
+        // and set `data_dir` to the `data` directory next to them.
         let is_read_after_setup = self.settings.get("paths_relative_to_file")
             && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&setup_data_dir);
         if !is_sample || !is_read_after_setup {

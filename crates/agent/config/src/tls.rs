@@ -90,9 +90,10 @@ impl GrpcConfig {
         let mut tls = TlsListener::read(settings, "grpc", findings);
         let is_tls_requested =
             settings.is_set("ports.grpc_tls") || settings.is_set("addresses.grpc_tls");
-        // The gRPC TLS port can be open by default, without the operator knowing about it. In that
-        // case, it must be as strict as HTTPS: if HTTPS requires client certificates, so does this
-        // port.
+        // A server opens the gRPC TLS port even if the configuration does not mention it. An
+        // operator who requires client certificates for HTTPS would not expect a second port that
+        // accepts clients without one. So unless the operator has configured that port or its
+        // `verify_incoming`, it takes over the HTTPS requirement.
         if https.verify_incoming
             && !is_tls_requested
             && !settings.is_set("tls.grpc.verify_incoming")

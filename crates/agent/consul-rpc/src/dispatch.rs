@@ -27,11 +27,14 @@ use crate::methods::TABLES;
 use crate::table::{Method, MethodKind, Work};
 use crate::{Context, Peer};
 
-/// The only method for an agent that has no certificate yet.
+/// The only RPC method that an agent may call while it has no TLS certificate yet.
 const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
-/// How long a call may be delayed while the cluster is in standby (a mode that refuses writes), in
-/// case the standby ends. The delay is short because a Consul agent retries a call for only 7
-/// seconds, and may have to try all of its servers in that time.
+/// How long the server holds back a call from a Consul agent while the cluster is in standby (a
+/// mode that refuses writes). If the standby ends in that time, the call is served. Otherwise it
+/// fails, and the agent tries another server.
+///
+/// The time is short because a Consul agent retries a call for only 7 seconds, and may have to try
+/// all of its servers in that time.
 const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
 /// The pause before retrying a write that was refused because the cluster is in standby (a mode
 /// that refuses writes).
@@ -144,14 +147,15 @@ async fn check_token(context: &Context) -> Result<(), RpcError> {
 
 /// Moves the large arguments of a blocking call from one memory budget to another.
 ///
-/// They arrive under the budget for request bodies, which writes also need. A blocking call could
-/// occupy that budget for minutes, so its arguments move to the budget for the URLs of HTTP
-/// requests.
+/// The arguments arrive under the budget for request bodies. A blocking call can wait for minutes,
+/// and could starve writes of that budget. So the arguments move to the budget for the URLs of HTTP
+/// requests, where blocking HTTP queries also keep their parameters while they wait.
 fn move_to_url_budget(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
     if arguments.len() <= WAITING_BYTES_FREE {
         return Ok(arguments);
     }
-    // `targets` is the budget for the paths and query strings of HTTP requests.
+    // `targets` is the memory budget for the URLs of HTTP requests. The arguments of a blocking RPC
+    // call use it too, because they play the same role as the URL of a blocking HTTP query.
     let budget = &context.home.budgets.targets;
     let reservation = count_arguments(budget, context.peer.address, arguments.len())?;
     Ok(held(arguments.to_vec(), reservation))
@@ -190,8 +194,8 @@ async fn decode_and_run(
         (&context.home.budgets.bodies, BODY_BYTES_FREE)
     };
     // The raw bytes of the call's arguments have already been charged to a memory budget. The lists
-    // and maps decoded from them take another `items_bytes`. If that exceeds `bytes_free`, charge
-    // it to the budget too, until the reply is ready.
+    // and maps decoded from them take another `items_bytes`. Amounts up to `bytes_free` are too
+    // small to track. Charge a larger amount to the budget until the reply is ready.
     let _reservation = if items_bytes > bytes_free {
         Some(count_arguments(budget, context.peer.address, items_bytes)?)
     } else {
@@ -232,14 +236,16 @@ async fn run_blocking(
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
-            // There is no leader, and Consul's servers may have taken over from this cluster during
-            // a migration. Do not return the error, because after a long wait the Consul agent
-            // would pass it on to its application. Continue below, where the call is answered from
-            // this server's possibly stale data.
+            // This cluster has no leader, and Consul's servers may have replaced it during a
+            // migration, so the agent should move to those servers. The agent would not retry a
+            // call that has already blocked for long, but would pass the error on to its
+            // application. So leave the `select!`, and answer from this server's possibly stale
+            // data.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },
-        // This branch is taken when the flag turns false, but not if its sender is dropped.
+        // Stop waiting if this server stops serving Consul's agents. If the channel `serving` is
+        // closed instead, the pattern `true` does not match, and the blocking call continues.
         true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
     }
 

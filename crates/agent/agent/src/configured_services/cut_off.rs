@@ -22,9 +22,11 @@ const WAIT_MIN: Duration = Duration::from_secs(3);
 /// a larger pool. Otherwise every agent would set the tag needlessly.
 const WAIT_PER_MEMBER: Duration = Duration::from_millis(30);
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// The largest random delay, per member of the gossip pool, that an agent adds before it sets the
-/// `CUT_OFF` gossip tag. If all agents lose their servers at once, most of them then see that
-/// enough agents already have the tag, and do not set it.
+/// An agent that cannot reach any server announces this with the `CUT_OFF` gossip tag, after a
+/// random delay. This is the longest such delay, per member of the gossip pool.
+///
+/// If all agents lose their servers at once, the delay keeps them from flooding gossip. The first
+/// `TAGGED_MEMBERS_MAX` agents set the tag, and later agents see those tags and stay quiet.
 const JITTER_PER_MEMBER: Duration = Duration::from_millis(20);
 const JITTER_MAX: Duration = Duration::from_secs(120);
 /// An agent that reaches no server does not set the `CUT_OFF` gossip tag if this many other agents
@@ -40,8 +42,9 @@ pub async fn announce(api: Arc<Api>) {
         return;
     }
     let members = pool.watch();
-    // The last time at which this agent was not cut off. Either it was connected to a server, or
-    // gossip listed no live server.
+    // The last time at which this agent was connected to a server, or gossip listed no live server.
+    // If all servers are down, the fault is not with this agent, so it should not report itself as
+    // cut off.
     let mut last_fine_at = Instant::now();
     let jitter_percent = u32::try_from(random_u64() % 100).unwrap_or(0);
     let mut is_tagged = false;

@@ -79,9 +79,12 @@ impl ReloadableProber {
         Ok(ReloadableProber(ArcSwap::from_pointee(prober)))
     }
 
-    /// Builds a runner for health checks from `config`, reading the TLS certificates that are
-    /// configured for checks. Returns `None` if checks use no certificates and the agent is not in
-    /// hardened mode.
+    /// Builds a runner for health checks from `config`. The runner uses the TLS certificates that
+    /// are configured for checks. If the agent is configured as hardened, the runner also refuses
+    /// link-local addresses and redirects to other hosts.
+    ///
+    /// Returns `None` if `config` asks for neither certificates nor hardening. The caller then uses
+    /// the default runner at startup, and keeps the current runner at a reload.
     ///
     /// # Errors
     /// If a certificate cannot be read. The checks then keep their old certificates.

@@ -9,9 +9,10 @@ use tribune_http_api::Api;
 use tribune_local_services::Local;
 use tribune_replica::agents::REFUSED_TOKEN;
 
-/// How long the servers must keep rejecting this agent's catalog writes before it sets the
-/// `REFUSED_TOKEN` gossip tag. This allows for two retries, because registering a new service may
-/// be denied until the servers have created its node.
+/// When the servers reject this agent's ACL token for a catalog write, the agent makes the fault
+/// visible with the `REFUSED_TOKEN` gossip tag. It first waits this long, which is enough for two
+/// retries. A rejection can be temporary: a service's token may not be allowed to create the node,
+/// so it is rejected until the node has been registered.
 const DENIAL_TIME_MIN: Duration = Duration::from_millis(3500);
 
 pub async fn announce(api: Arc<Api>, local: Local) {

@@ -78,10 +78,10 @@ fn needs_early_retry(result: &Result<SignalOutcome, ClusterError>, has_syncs: bo
         // the cluster may not have recorded the key prefixes of this node's `sync` blocks yet.
         Ok(outcome) => *outcome != SignalOutcome::Done,
         Err(ClusterError::Denied(_)) => false,
-        // The servers do not support status reports yet, for example because they run an older
-        // version of Tribune. If this node syncs KV keys to files, retry early anyway. Otherwise
-        // its report only lists the clients that watch keys, and can wait until the next
-        // `REPORT_INTERVAL`.
+        // The servers do not support status reports yet, for example during an upgrade. If this
+        // node writes KV keys to files, keep retrying, so that the leader learns the state of those
+        // files as soon as it supports reports. Any other node reports only which clients watch
+        // keys, and that can wait for the next `REPORT_INTERVAL`.
         Err(ClusterError::UnknownRequest) => has_syncs,
         Err(_) => true,
     }

@@ -36,8 +36,11 @@ const REMOTE_CONNECTIONS_MAX: usize = 1024;
 const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
 /// The default size of a stream's flow-control window in HTTP/2.
 const STREAM_WINDOW_BYTES: u32 = 65_535;
-/// Limits the memory for small DATA frames that are queued on one connection. It is enough for a
-/// whole flow-control window that arrives in frames of one byte.
+/// Limits the memory that h2 uses to queue small DATA frames on one connection. HTTP/2 flow control
+/// counts only payload bytes, so it does not limit the overhead of each frame.
+///
+/// h2 closes a connection that exceeds this limit. The value is high enough for a client that sends
+/// a stream's whole flow-control window in frames of one byte.
 const SMALL_FRAMES_BYTES_MAX: usize = 16 << 20;
 /// The memory that is reserved for the buffers of each connection.
 const CONNECTION_BYTES: usize = 64 << 10;

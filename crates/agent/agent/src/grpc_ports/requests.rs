@@ -79,16 +79,18 @@ impl Requests {
         }
     }
 
-    /// Runs `work`, and meanwhile buffers up to one flow-control window of incoming bytes. If they
-    /// stayed in h2, they would escape the memory budget, and each frame would cost hundreds of
-    /// extra bytes.
+    /// Runs `work`, and meanwhile moves the bytes that the client sends into this stream's own
+    /// buffer, where they count against the agent's memory limits. If the bytes stayed in h2's
+    /// queue, no such limit would count them, and h2 would need hundreds of bytes of bookkeeping
+    /// for each queued frame.
     pub async fn during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Status> {
         let mut work = pin!(work);
         loop {
             tokio::select! {
                 biased;
                 result = &mut work => return Ok(result),
-                // After an error or the end of the body, only `work` is awaited.
+                // If the client's stream has ended or failed, this pattern does not match.
+                // `select!` then disables this branch, and waits for the other branch to finish.
                 Some(Ok(part)) = self.body.data() => self.add(&part)?,
             }
         }
@@ -106,7 +108,9 @@ impl Requests {
             .sum::<usize>();
     }
 
-    /// Accounts for the session's memory. Call this each time the session has received a request.
+    /// Reserves the memory that `session`, the xDS protocol state of this stream, currently uses.
+    /// The memory comes from the agent's budget for the service mesh. Call this each time `session`
+    /// has received a request.
     pub fn count_session(&mut self, session: &Session) -> Result<(), Status> {
         self.session_bytes = session.bytes();
         self.update_reservation()

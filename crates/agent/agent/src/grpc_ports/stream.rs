@@ -36,7 +36,8 @@ use super::subject::{SERVICES_MAX, Subject, until};
 const STREAMS_MAX: usize = 8192;
 /// How long a client may take to send its first request, to read a response, or to answer one.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// A rejected configuration is offered again after this time.
+/// If an xDS client, such as Envoy, rejects a configuration, the agent sends it again after this
+/// time.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// After Envoy accepts a configuration, the agent waits this long before it runs the proxy's health
 /// check. Envoy needs a moment to open its listeners.
@@ -51,9 +52,11 @@ pub(super) struct Streams {
     pub handle: Arc<ApiHandle>,
     /// Limits the number of open streams to `STREAMS_MAX`. Each stream holds one permit.
     stream_slots: Semaphore,
-    /// Has one permit for each byte that streams buffer before their first request is complete.
+    /// Limits the memory that clients can occupy before their token has been checked. Until its
+    /// first request is complete, a stream holds one permit for each byte that it has received.
     opening_bytes: Arc<Semaphore>,
-    /// Has one permit for each subscription to a service.
+    /// Limits how many service subscriptions all xDS clients together may have to `SERVICES_MAX`.
+    /// Each subscription holds one permit.
     service_slots: Arc<Semaphore>,
     updates: Counter,
     rejections: Counter,
@@ -118,7 +121,9 @@ impl Streams {
         })
     }
 
-    /// Logs that a client was refused: as a warning, unless there was one very recently.
+    /// Logs that an xDS client was refused. Refused clients keep retrying, so at most one refusal
+    /// per `REFUSAL_LOG_PAUSE` is logged as a warning. All other refusals are logged at debug
+    /// level.
     pub fn report_refusal(&self, address: SocketAddr, client: &str, why: &str) {
         let mut last = self
             .last_refusal
@@ -159,7 +164,9 @@ impl Streams {
         let caller = given_token.unwrap_or_else(|| api.security.access.default_token());
         let mut tokens = api.security.access.tokens.subscribe();
         let current_token = caller.clone();
-        // This never completes for a client that has given its own token.
+        // A client without a token of its own uses the agent's default token, and should reconnect
+        // when an operator replaces that token. This future completes at such a replacement. For a
+        // client with its own token, it stays pending.
         let token_replacement = boxed(async move {
             let _ = tokens
                 .wait_for(|tokens| uses_default && tokens.default != current_token)
@@ -173,14 +180,17 @@ impl Streams {
             // `next_caller` then holds a closure that reads the current default token, which is the
             // token that the client would get if it reconnected.
             next_caller: uses_default.then(|| proxy::default_token(&api)),
-            // A client that resumes an earlier stream already runs with a configuration.
+            // A proxy that resumes an earlier stream is already serving traffic. The agent lets
+            // such a proxy reconnect even if it has been deregistered in the meantime.
             is_running: first.resumes(),
-            // xDS clients acknowledge each configuration that they apply.
+            // The xDS protocol makes a client acknowledge every configuration (here called a plan),
+            // so the agent can expect acknowledgments from this proxy.
             confirms_plans: true,
         };
         let mut session = Session::new(requests.protocol);
-        // grpc-go must learn about a new xDS cluster before a route sends traffic to it. With
-        // `needs_preview`, the session announces each new cluster in advance.
+        // grpc-go starts to use a new route a moment before it has loaded the route's xDS cluster,
+        // and calls fail in between. With `needs_preview`, the session first sends a dummy route
+        // that no call matches, which makes grpc-go load the cluster in advance.
         session.needs_preview = program == "gRPC Go";
         session.receive(first)?;
         // Count the memory for the client's request against the mesh's memory budget.
@@ -242,9 +252,10 @@ struct Stream<'a> {
     token_replacement: Task,
     /// True once `token_replacement` has completed, after which it must not be polled again.
     is_token_replaced: bool,
-    /// When to offer a rejected configuration again.
+    /// If the xDS client has rejected a configuration, the time at which the agent sends it again.
     retry_at: Option<Instant>,
-    /// When the proxy should have opened its listeners, so that its health check can run.
+    /// When to run the proxy's health check ahead of its schedule. This is set to shortly after the
+    /// proxy accepts a configuration, which gives the proxy time to open its listeners.
     listens_at: Option<Instant>,
 }
 
@@ -294,9 +305,10 @@ impl Stream<'_> {
                     // been replaced. End the stream, so that the client reconnects and uses the new
                     // token.
                     //
-                    // A mesh proxy is an exception. If the new token lacks `service:write` for the
-                    // proxy's service, the proxy could not reconnect. So its stream stays open
-                    // until the agent has verified that the new token has this permission.
+                    // A mesh proxy needs `service:write` to reconnect, and without a stream it
+                    // would miss changes of intentions. So its stream is not ended here. It ends
+                    // later if the agent finds that the new token has this permission, and
+                    // otherwise stays open.
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }

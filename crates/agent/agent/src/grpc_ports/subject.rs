@@ -68,8 +68,8 @@ pub(super) struct Subject {
 /// gRPC program or an Envoy outside the mesh.
 struct Direct {
     client: DirectClient,
-    /// True if the xDS client is Envoy. Envoy may subscribe to up to `SERVICES_PER_STREAM_MAX`
-    /// services, which is more than a gRPC program may normally subscribe to.
+    /// True if the xDS client is Envoy. Envoy may need every service in the catalog, so it is
+    /// allowed more subscriptions than a gRPC program that names each service it calls.
     is_envoy: bool,
     /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
     /// for clusters. If the list is empty, it receives every service that its token may read.
@@ -77,8 +77,8 @@ struct Direct {
     /// True once the xDS client needs the names of all services in the catalog. From then on, the
     /// names are fetched into `readable.services`.
     lists_services: bool,
-    /// The services for which the xDS client is sent a `Cluster` resource. For other services, it
-    /// may be sent only endpoints or routes.
+    /// The services whose `Cluster` resource the xDS client has requested, by name or through a
+    /// wildcard request.
     clusters: BTreeSet<String>,
     /// The xDS client's ACL permissions. If `lists_services` is true, this also holds the names of
     /// the services in the catalog.
@@ -202,7 +202,10 @@ impl Subject {
     }
 
     /// Subscribes to the services that the xDS client currently requests in `session`, and
-    /// unsubscribes from all others. Does nothing if the client is a mesh proxy.
+    /// unsubscribes from all others.
+    ///
+    /// This is for clients that connect to services directly, such as gRPC programs. It does
+    /// nothing for a mesh proxy, which has a single subscription to its whole configuration.
     pub fn follow(&mut self, session: &Session) -> Result<(), Status> {
         let Some(direct) = &mut self.direct else {
             return Ok(());
@@ -281,7 +284,9 @@ impl Subject {
         .await
     }
 
-    /// Applies the updates that have arrived, and arranges for `context` to be woken by the next.
+    /// Applies all pending changes to the data that this xDS client follows, such as its
+    /// permissions, routes and service instances. The task of `context` is woken when the next
+    /// change arrives.
     fn take_changes(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         if let Some(direct) = &mut self.direct
             && let Poll::Ready(readable) = direct.readable_refresh.as_mut().poll(context)
@@ -334,7 +339,9 @@ impl Subject {
         }
     }
 
-    /// Runs the proxy's health check now, so that it gets traffic without a wait.
+    /// Asks the agent to run the proxy's health check now. Call this once the proxy has opened its
+    /// listeners. Otherwise the proxy would get no traffic until the next scheduled check finds it
+    /// healthy.
     pub fn report_listening(&self) -> impl Future<Output = ()> + use<> {
         let report = accept(
             self.api.clone(),

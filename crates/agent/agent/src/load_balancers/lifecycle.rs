@@ -147,7 +147,8 @@ pub(super) struct Description<'a> {
     pub service: Option<&'a str>,
     /// One name for each address of the configuration, in the same order.
     pub listener_names: Vec<&'a str>,
-    /// The address as the user wrote it, if the settings keep that text.
+    /// The `listen` setting as the user wrote it, such as `:8080`. This is `None` for a balancer
+    /// with a route table, whose configuration holds a list of parsed addresses instead.
     pub written_address: Option<&'a str>,
     /// Whether the balancer has a route table. The status lists such balancers last.
     pub has_route_table: bool,
@@ -175,10 +176,12 @@ impl Description<'_> {
     }
 }
 
-/// What remains to be done to stop a balancer.
+/// The result of `Balancer::stop`. The caller completes the shutdown of the load balancer by
+/// releasing its locks and dropping its listeners.
 pub(super) struct Stopping {
-    /// Releases the balancer's locks in the cluster. If this task is dropped instead of awaited,
-    /// they are left to expire. It must be dropped on a thread that has an async runtime.
+    /// Releases the locks that the balancer holds in the cluster, for example while it orders a TLS
+    /// certificate. A caller that cannot wait may drop this task instead. It must do so inside an
+    /// async runtime, because the drop spawns the release as a background task.
     pub release_locks: Task<()>,
     /// Serves until it is dropped. The drop blocks until the requests in progress are complete.
     pub listeners: Box<dyn Send>,

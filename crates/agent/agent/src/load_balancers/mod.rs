@@ -282,7 +282,9 @@ impl LoadBalancers {
         }
     }
 
-    /// An observer for each running balancer. Those without a route table come first.
+    /// Returns, for each running load balancer, a handle through which the HTTP API reads its
+    /// status. The handles are in the order in which the API lists the balancers: first those
+    /// without a route table, then those with one.
     fn running_observers(&self) -> Vec<Box<dyn Observer>> {
         let mut in_status_order: Vec<_> = self.running.iter().collect();
         in_status_order.order_by_key(|running| running.setup.description().has_route_table);

@@ -33,8 +33,8 @@ impl Observer for PlainObserver {
     }
 }
 
-/// Observes a front door: a load balancer that takes its routes from settings and from the tags of
-/// services.
+/// Lets the HTTP API read the status and the routes of a front door (a load balancer that takes its
+/// routes from settings and from the tags of services).
 pub(super) struct FrontDoorObserver(pub tribune_front_door::Observer);
 
 impl Observer for FrontDoorObserver {

@@ -23,7 +23,9 @@ use tribune_front_door::{AgentApi, lifetime_until_expiry, start_proxy};
 
 use super::observers::PlainObserver;
 
-/// A running load balancer without a table of routes.
+/// A running load balancer of the simpler kind. It chooses the service for each request from its
+/// own settings alone, whereas the other kind (`FrontDoor`) can also take routes from the tags of
+/// services.
 pub(super) struct Plain {
     /// The contents of the TLS files, kept so that a reload can tell whether they have changed.
     tls_contents: Vec<Vec<u8>>,
@@ -147,8 +149,9 @@ pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure
             return Err(error.into());
         }
         if verifies {
-            // A resumed TLS session does not verify the instance's certificate again, although it
-            // may have expired since the first handshake.
+            // The operator wants the certificates of service instances to be verified. A resumed
+            // TLS session skips that verification, and would accept a certificate that has expired
+            // since the first handshake. So turn resumption off.
             config.resumption = Resumption::disabled();
         }
         of_instances = Some(Arc::new(config));

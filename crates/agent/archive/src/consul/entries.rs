@@ -89,7 +89,9 @@ pub(super) fn read_kind(bytes: &mut &[u8]) -> io::Result<String> {
     Ok(kind)
 }
 
-/// Appends an entry as one MessagePack map. For `proxy-defaults`, the map is wrapped in a string.
+/// Appends a configuration entry to `out`, encoded as a MessagePack map. Consul's format has one
+/// more layer for `proxy-defaults`: the bytes of the encoded map are written as a MessagePack
+/// string.
 ///
 /// # Errors
 /// If Consul has no such kind.

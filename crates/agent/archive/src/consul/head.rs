@@ -5,10 +5,12 @@
 
 use rmp::Marker;
 
-/// A float below this bound (just under 2^53) represents every integer exactly.
+/// An `f64` can hold every integer up to 2^53 without rounding. This bound is just below that, so a
+/// smaller whole float can safely be read as an integer.
 const EXACT_MAX: f64 = 9e15;
 
-/// A scalar, or the start of a value with its length.
+/// The first bytes of a MessagePack value, decoded. For a scalar, this is the whole value. For a
+/// string, an array or a map, it is only the length, and the content follows in the input.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Head {
     Nil,

@@ -37,11 +37,10 @@ const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
 /// The name of an extra CA setting that Tribune writes when it exports an archive for Consul. Its
 /// value is the id of the active root.
 ///
-/// The export has to add that root's key and certificate to the CA settings. If the archive is
-/// later imported into Tribune, this extra setting shows that the key and certificate came from the
-/// export, and not from an operator. Consul ignores the setting but stores it, so it survives even
-/// if Consul restores the archive and saves a new one. The field `added_by_tribune` would be lost
-/// in that case.
+/// The export has to add that root's key and certificate to the CA settings. When the archive is
+/// imported again, this marker tells Tribune to remove them, because they would otherwise look like
+/// settings that an operator had made. Consul stores the marker although it does not know it, so
+/// the marker survives even if Consul restores the archive and saves a new one.
 const EXPORTED_ROOT: &str = "ExportedRootID";
 /// The CA settings that hold the active root's key and certificate.
 const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
@@ -49,7 +48,9 @@ const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
 const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
                         key is taken over";
 
-/// Collects the mesh records that can only be turned into rows once all of them have been read.
+/// Collects the CA records and the old-style intentions of a Consul archive. They are converted
+/// only after the whole archive has been read, because one of Tribune's rows combines several
+/// records. For example, a CA root and its private key are separate records.
 #[derive(Default)]
 pub(super) struct MeshRecords {
     /// Intentions in the format of Consul 1.8, by destination.
@@ -82,8 +83,9 @@ struct RootRecord {
     modify_index: u64,
 }
 
-/// The state of Consul's built-in CA provider. The CA settings may hold a key and a root under the
-/// same field names, so they are decoded into this type too.
+/// The private key and the certificates of Consul's built-in CA, as its archive stores them. The
+/// CA's settings can also contain `PrivateKey` and `RootCert`, so this type is used to read a key
+/// from the settings as well.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct KeyRecord {
@@ -105,7 +107,11 @@ struct ConfigRecord {
 }
 
 impl ConfigRecord {
-    /// Returns the CA's settings without those that an earlier export from Tribune has added.
+    /// Returns only those CA settings that an operator has made.
+    ///
+    /// When Tribune exports an archive for Consul, it adds the root's key and certificate to the
+    /// settings, because Consul reads them from there. They are removed here, so that the API does
+    /// not show them as the operator's settings after an import.
     fn operator_settings(&self, active_root: &RootRecord) -> RawConfig {
         let mut config = self.config.clone();
         config.retain(|name, _| !self.added_by_tribune.contains(name));
@@ -318,7 +324,8 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
         })
         .unwrap_or_default();
     if ca.primary.is_some() {
-        // The roots of a secondary datacenter are not exported.
+        // `ca.primary` is set only in a secondary datacenter. The CA roots belong to the primary
+        // datacenter, so a secondary exports no CA.
         return Ok(());
     }
 
@@ -326,7 +333,8 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
         let Row::CaRoot(root) = row else { continue };
         let cluster = match cluster_id(&root.root_cert) {
             Some(id) => id,
-            // The active root's cluster id goes into the CA settings, so it must not be empty.
+            // Consul's CA settings need a cluster id, and the export takes that id from the active
+            // root's certificate. Without one, the settings cannot be written.
             None if root.active => {
                 return Err(invalid("the active CA root contains no cluster id"));
             }
@@ -378,7 +386,8 @@ fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
     // The decoder's message is dropped, because it could quote the CA's private key.
     let settings: Option<RawConfig> = serde_json::from_str(json.expose())
         .map_err(|_| invalid("the settings of the CA cannot be decoded"))?;
-    // The API stores `null` for a request without a `Config`.
+    // The stored JSON is `null` if an operator has set the CA's configuration through the HTTP API
+    // without a `Config` object. Treat that as empty settings.
     Ok(settings.unwrap_or_default())
 }
 

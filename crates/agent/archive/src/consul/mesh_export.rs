@@ -74,9 +74,12 @@ fn ignored_fields(row: &EntryRow, version: ConsulVersion) -> Vec<String> {
     ignored
 }
 
-/// Restricts an intentions entry to what this version of Consul can enforce. An intention with an
-/// unsupported condition becomes a denial, and one with an unsupported peer is dropped. Returns
-/// `None` if no intention remains.
+/// Restricts an intentions entry to what this version of Consul can enforce. Returns `None` if no
+/// intention remains.
+///
+/// An intention with an unsupported condition becomes a denial, because Consul would otherwise
+/// ignore the condition and allow too much. An intention for a service in a peer cluster is dropped
+/// if this version has no cluster peering, because no such service can call.
 fn restricted(
     row: &EntryRow,
     version: ConsulVersion,
@@ -141,8 +144,11 @@ fn missing_feature(
     }
 }
 
-/// Writes the intentions. If possible it uses the legacy form, one record with an id for each
-/// intention, because every version of Consul reads that form.
+/// Writes the intentions to a Consul archive.
+///
+/// The legacy form, with one record for each intention, is preferred because every version of
+/// Consul reads it. If an intention does not fit that form, for example because it has HTTP
+/// permissions, all intentions are written as configuration entries instead.
 fn write_intentions(
     out: &mut Vec<u8>,
     rows: &[Arc<EntryRow>],

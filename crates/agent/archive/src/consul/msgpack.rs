@@ -98,8 +98,9 @@ impl<'a> Decoder<'a> {
         if !self.times.contains(&name) || depth > DEPTH_MAX {
             return self.value_at_depth(depth);
         }
-        // A metadata key may have the same name as a timestamp field. A real timestamp is
-        // recognised by its first byte, which is the version of Go's binary time format.
+        // `name` is the name of a timestamp field, but it could also be a user's key in a `Meta`
+        // map, with ordinary text as its value. So convert the value only if it starts with the
+        // byte 1 or 2, the version number of Go's binary time format.
         match self.read_start()? {
             Start::Bytes(bytes) if matches!(*bytes, [1 | 2, ..]) => {
                 Ok(time(&bytes)?.to_string().into())
@@ -125,7 +126,8 @@ impl<'a> Decoder<'a> {
                     let value = self.field(&key, depth + 1)?;
                     map.insert(key, value);
                 }
-                // Consul writes the keys of a map in any order.
+                // Consul writes the keys of a map in random order. Sort them, so that the same data
+                // always decodes to the same JSON.
                 map.sort_keys();
                 Ok(map.into())
             }

@@ -24,8 +24,9 @@ use crate::{Contents, Row};
 /// Record types with this code or a higher one belong to Consul Enterprise.
 const ENTERPRISE: u8 = 64;
 
-/// Reads `state.bin` from `state`, and passes each row to `visit`. Counts in `contents` what was
-/// taken and what was left out.
+/// Reads the file `state.bin` of a Consul archive from `state`, converts its records to rows, and
+/// passes each row to `visit`. `contents` counts the imported rows, and the records that are
+/// skipped because Tribune does not import their kind of data.
 pub(crate) fn read(
     state: &mut dyn BufRead,
     contents: &mut Contents,

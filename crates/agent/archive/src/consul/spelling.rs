@@ -14,14 +14,19 @@ use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::Row;
 
-/// The ids of the rows that were read so far. Consul writes a row before those that refer to it.
+/// Corrects references to services and checks that differ from the real id in letter case. Consul
+/// tolerates such references, but Tribune does not.
+///
+/// For that, it remembers the id of every service and check that has been read from the archive.
+/// One pass is enough, because Consul writes a service or check before anything that refers to it.
 #[derive(Default)]
 pub(super) struct Spellings {
     /// The ids on each node, keyed by the `folded` (lowercased) node name.
     by_node: HashMap<NodeName, NodeIds>,
 }
 
-/// The service and check ids of one node, each as a pair of the lowercased and the original id.
+/// The service and check ids of one node. Each pair holds the lowercased id, for a search that
+/// ignores case, and the original spelling, which is the result of that search.
 #[derive(Default)]
 struct NodeIds {
     services: SortedSet<(ServiceId, ServiceId)>,

@@ -51,7 +51,8 @@ impl ConsulVersion {
             _ if fields_in_oldest(kind).is_some() => Self::OLDEST,
             kind::INTENTIONS => Self::INTENTION_ENTRIES,
             kind::MESH => ConsulVersion(1, 10),
-            // Peering was in beta in 1.13, whose exported services used another field for the peer.
+            // Consul 1.13 already has `exported-services` entries, but it names the peer in a
+            // different field than Tribune writes. So 1.14 is the first version that can read them.
             kind::EXPORTS => ConsulVersion(1, 14),
             "api-gateway" | "bound-api-gateway" | "http-route" | "tcp-route"
             | "inline-certificate" => ConsulVersion(1, 15),

@@ -147,7 +147,9 @@ fn write_records(
     let mut size = 0;
     let mut buffer = Vec::new();
     let mut nodes = HashMap::new();
-    // These three are collected while reading, and written after all other rows.
+    // The loop below writes most rows as it reads them. KV tombstones, configuration entries and CA
+    // rows are only collected, and are written at the end, because their records depend on more
+    // than one row.
     let mut tombstones = Tombstones::default();
     let mut entries = Vec::new();
     let mut ca_rows = Vec::new();
@@ -190,22 +192,21 @@ fn write_records(
 /// The KV keys for which an export to Consul writes a tombstone, although the keys still exist.
 ///
 /// Consul computes the index of a key listing as the highest index among the keys and tombstones
-/// under the prefix. After a restore of the keys alone, that index could go backwards, and a watch
-/// would miss a deletion. Tombstones that carry the archive's index prevent this.
-///
-/// The first `KEYS_WITH_TOMBSTONE_MAX` keys each get a tombstone. After that, only one key per
-/// directory gets one.
+/// under the prefix. An archive does not hold the keys that were deleted earlier. After a restore,
+/// the index of a listing could therefore go backwards, and a watch would miss a deletion. To
+/// prevent that, the export adds artificial tombstones that have the archive's own index.
 ///
 /// Source: blocking queries of Consul 1.8.7 after a restore.
 #[derive(Default)]
 struct Tombstones(Vec<Vec<u8>>);
 
 impl Tombstones {
-    /// Adds a tombstone for `key`. Keys must arrive in sorted order.
+    /// Adds `key` to the keys that get a tombstone in the exported archive. The tombstone keeps
+    /// Consul's index for a listing of the key's directory from going backwards after a restore.
+    /// Keys must arrive in sorted order.
     ///
-    /// After `KEYS_WITH_TOMBSTONE_MAX` tombstones, a key is skipped if its directory already
-    /// contains a tombstone. One is enough to keep the index of that directory's listing from going
-    /// backwards.
+    /// Many tombstones slow Consul's restore down. So once there are `KEYS_WITH_TOMBSTONE_MAX`, a
+    /// key is skipped if its directory already has a tombstone.
     fn cover(&mut self, key: &[u8]) {
         let directory_bytes = key
             .iter()
@@ -258,7 +259,10 @@ fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
 /// node.
 type Nodes = HashMap<NodeName, Arc<NodeRow>>;
 
-/// Appends the record for one row to `out`. Some rows have no record, or are written later.
+/// Converts one of Tribune's rows to a record of Consul's archive, and appends the record to `out`.
+///
+/// Nothing is appended for data that is not exported, such as the KV history. Configuration entries
+/// and CA rows are skipped too, because `write_records` writes them at the end of the archive.
 fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
     let (record_type, record) = match row {
         Row::Node(node) => {

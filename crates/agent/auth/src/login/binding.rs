@@ -36,8 +36,9 @@ pub(super) struct Claims {
     pub list: BTreeMap<String, Vec<String>>,
     /// Set only for a login from Kubernetes.
     pub serviceaccount: ServiceAccount,
-    /// The claims that the user may have, but that the provider has not sent. Each is given by its
-    /// path in a selector, such as `["list", "groups"]`.
+    /// The claims that are missing from this login, although the user may have them. This happens
+    /// if the OIDC userinfo request has failed, or if the JWT says that a claim must be fetched
+    /// separately. Each claim is given by its path in a selector, such as `["list", "groups"]`.
     #[serde(skip)]
     pub unknown: Vec<[String; 2]>,
 }
@@ -53,9 +54,11 @@ pub(super) struct ServiceAccount {
 impl Claims {
     /// Extracts the claims of a JWT that the method's `ClaimMappings` and `ListClaimMappings` list.
     ///
-    /// A null claim counts as absent. An absent claim is recorded as unknown if the JWT may be
-    /// incomplete, or if the JWT says that the claim must be fetched separately. Entra ID does that
-    /// for a user with many groups.
+    /// If a claim is missing or null, the user normally does not have it. That is not certain if
+    /// `has_all_claims` is false, as after a failed OIDC userinfo request. Nor is it certain if the
+    /// JWT says that the claim must be fetched separately, as Entra ID does for a user with many
+    /// groups. In those two cases the claim is added to `unknown`, and no binding rule that depends
+    /// on it applies.
     pub fn mapped(
         method: &Method,
         jwt_claims: &Value,
@@ -112,21 +115,20 @@ impl Claims {
         filled
     }
 
-    /// Returns true if these claims match a binding rule's selector.
+    /// Returns true if these claims match a binding rule's selector, such as `value.team == "ops"`.
     ///
-    /// A claim can be missing for two reasons:
-    /// - The user may have the claim, but the identity provider has not sent it. A selector that
-    ///   refers to this claim never matches.
-    /// - The user is known not to have the claim. For a claim `x`, the selector `x in value`, which
-    ///   tests whether the claim exists, is then false. `value.x` reads as an empty string. If it
-    ///   were left undefined, it could wrongly satisfy a `matches` test or `value.x != ""`.
+    /// A selector never matches if it refers to a claim in `self.unknown`, which lists the claims
+    /// that the identity provider may have left out. Any other missing claim reads as empty. If it
+    /// were left undefined, it would wrongly satisfy a test such as `value.team != ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {
             return false;
         }
         let filled = self.with_absent_as_empty(method);
-        // Before each comparison, the filter calls the closure to get the claims to examine.
+        // `filled` has an empty value for each missing claim, and is used for paths such as
+        // `value.team`. A path of length 1, as in `team in value`, tests whether a claim exists.
+        // That test must see the original claims, or every missing claim would seem to exist.
         filter.matches_by_depth(
             |path_length| {
                 let tests_whole_map = path_length == 1;

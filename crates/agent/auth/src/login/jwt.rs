@@ -65,7 +65,8 @@ pub(super) async fn verify(
 
 /// Splits a JWT into its header, payload and signature, which are still encoded.
 fn split_parts(jwt: &str) -> Result<(&str, &str, &str), LoginError> {
-    // A fourth part holds whatever follows a third dot.
+    // A JWT has exactly three parts. Split into at most four, which is enough to detect and reject
+    // input with too many dots.
     let parts: Vec<&str> = jwt.splitn(4, '.').collect();
     match parts.as_slice() {
         [""] => Err(LoginError::MissingJwt),

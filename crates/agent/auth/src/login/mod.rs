@@ -101,9 +101,9 @@ impl Authenticator for Logins {
             let identity = match (method.details.kind.as_str(), step) {
                 ("jwt", LoginStep::Bearer(token)) => {
                     let claims = jwt::verify(&self.providers, &method, &token).await;
-                    // With the auth method `jwt`, the token counts as having all of the user's
-                    // claims. So binding rules treat a missing claim as one that the user does not
-                    // have, unless the token says that the claim must be fetched separately.
+                    // With the auth method `jwt`, the token is the only source of claims. So no
+                    // claim can be missing because a further request to the identity provider has
+                    // failed, as can happen with OIDC.
                     let has_all_claims = true;
                     claims
                         .and_then(|claims| Claims::mapped(&method, &claims, has_all_claims))

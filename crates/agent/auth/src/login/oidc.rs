@@ -196,9 +196,10 @@ fn subject(claims: &Value) -> Option<String> {
 
 /// Exchanges an authorization code for the provider's tokens.
 ///
-/// A client is registered to send its secret either by basic authentication or in the body, and
-/// discovery does not say which. So the other way is tried after a refusal. That is safe, because
-/// a provider that refuses the client has not used up the code.
+/// A provider expects the client secret either by basic authentication or in the request body, and
+/// discovery does not say which applies to this client. So this function tries one of the two, and
+/// tries the second if the provider refuses the first. That is safe, because a provider that
+/// refuses the client has not used up the code.
 async fn redeem_code(
     endpoint: &Endpoint,
     method: &Method,

@@ -133,7 +133,9 @@ async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
         return Ok(provider);
     }
 
-    // Both documents are public, so they are fetched with neither credentials nor a body.
+    // Fetch the provider's key set, from `keys_url` or from the URL in its OIDC discovery document.
+    // The key set and the discovery document are public, so `json(None, None)` sends neither
+    // credentials nor a body.
     let keys_endpoint = match config.discovery_url.trim_end_matches('/') {
         "" => Endpoint::new(&config.keys_url, &config.keys_ca)?,
         issuer => {

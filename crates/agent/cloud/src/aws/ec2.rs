@@ -54,8 +54,9 @@ fn describe_instances(join: &CloudJoin, next_token: &str) -> Call {
     if tag_value.is_empty() {
         form += "&Filter.1.Value.1=";
     }
-    // Spaces are encoded as `+`, as botocore does. The AWS mock server moto encodes the form again
-    // in that way before it checks the signature.
+    // Encode spaces as `+`, as AWS's own Python library, botocore, does. Both `+` and `%20` are
+    // valid in a form. But moto, a mock of AWS that is used for testing, converts spaces to `+`
+    // before it checks the request's signature, and so rejects a body with `%20`.
     let body = form.replace("%20", "+");
     Call {
         permission: Some("ec2:DescribeInstances"),

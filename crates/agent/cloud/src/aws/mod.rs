@@ -49,9 +49,10 @@ pub(crate) async fn discover(
             Err(error) => return Err(error),
         };
 
-    // If the region in `AWS_REGION` has an outage, return the error instead of looking for agents
-    // in this machine's own region. That variable is usually set for the agent on purpose, whereas
-    // other region settings may be meant for other programs.
+    // The configured region may have been meant for another program, so the code below falls back
+    // to the region in which this machine runs. Skip that fallback if the region comes from
+    // `AWS_REGION` and AWS merely has an outage there. That variable is usually set for the agent
+    // on purpose, and an outage is no sign that the region is wrong.
     let has_outage = configured_result.as_ref().is_err_and(CloudError::is_outage);
     if has_outage && has_region_variable(environment) {
         return configured_result;
@@ -64,9 +65,8 @@ pub(crate) async fn discover(
     }
 
     // The search in the configured region found no agents or failed, so also search the region in
-    // which this machine runs. Even a failure can mean that the region was wrong. For example, an
-    // IAM policy often allows only the regions in use. Or the region may be `auto`, which was set
-    // for another vendor's S3-compatible storage and does not exist in AWS.
+    // which this machine runs. Even a failure can mean that the configured region was wrong,
+    // because an IAM policy often denies access to regions that are not in use.
     //
     // `fallback` returns `None` if the `retry_join` entry itself sets the region, or if the
     // machine's region is unknown or has already been searched.
@@ -87,11 +87,10 @@ pub(crate) async fn discover(
             }
         },
     };
-    // Look for agents to join in the AWS region in which this machine runs.
+    // The configured region yielded no agents, so search the region in which this machine runs.
     //
-    // Messages to the operator say where we searched, and take that location from `log`. So far,
-    // the location is the region from the configuration. The arms below change it if their result
-    // comes from the machine's region, or from both regions.
+    // Messages to the operator name the region that was searched. `log.set_location` changes that
+    // name, so that it matches the result that is returned.
     match list(join, &settings, &machine_region, keys).await {
         // The machine's own region has no agents, and the search in the configured region failed.
         // Return that error, which tells the operator more than an empty list.
@@ -121,8 +120,9 @@ fn looks_like_aws_region(name: &str) -> bool {
         .is_some_and(|(_, number)| number.parse::<u8>().is_ok())
 }
 
-/// True if an error from the search for credentials came from STS, which is the only source of
-/// credentials that depends on the region. A 503 from STS is reported as `Throttled`.
+/// True if `error`, from the search for AWS credentials, is taken to come from AWS's token service
+/// (STS). STS is the only source of credentials that depends on the region. `Throttled` counts too,
+/// because that is how a 503 response from STS is reported.
 fn is_from_sts(error: &CloudError) -> bool {
     matches!(
         error,

@@ -41,8 +41,9 @@ impl Region {
             });
         }
 
-        // `AWS_REGION` wins over `AWS_DEFAULT_REGION`, which wins over the profile.
-        // `settings.value` reads `AWS_REGION` or else the profile.
+        // The order of precedence is `AWS_REGION`, `AWS_DEFAULT_REGION`, and then the AWS profile.
+        // `settings.value("region")` covers the first and the last of these. So
+        // `AWS_DEFAULT_REGION` is tested first, but is used only if `AWS_REGION` is not set.
         let default_region = settings.environment.value("AWS_DEFAULT_REGION");
         let (name, setting) = if let Some(name) = default_region
             && settings.environment.value("AWS_REGION").is_none()

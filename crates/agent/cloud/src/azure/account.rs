@@ -66,7 +66,8 @@ const UNSUPPORTED: [Unsupported; 4] = [
         advice: "set endpoint and AZURE_AUTHORITY_HOST",
     },
 ];
-/// `ARM_USE_MSI` asks for the managed identity, but is ignored if another login is usable.
+/// The variable `ARM_USE_MSI` asks for a login with the machine's managed identity. If other
+/// credentials are usable, the agent ignores the variable, and logs a warning with this advice.
 const USE_MSI: Unsupported = Unsupported {
     variables: &["ARM_USE_MSI"],
     advice: "to use the managed identity, remove the client secret, token file or certificate",
@@ -248,7 +249,8 @@ impl Application {
     /// Builds the application's token request. `field` is the form field that carries `proof`:
     /// either `client_secret` or `client_assertion`.
     fn login(&self, field: &str, proof: &str) -> Call {
-        // A field with an empty value is left out of the form.
+        // The token request needs `client_assertion_type` only if it contains a client assertion.
+        // Otherwise use an empty value, which makes `Call::login` omit that field.
         let assertion_type = if field == "client_assertion" {
             ASSERTION_TYPE
         } else {

@@ -113,7 +113,7 @@ impl Account {
         environment: &Environment,
         endpoint: &str,
     ) -> Result<Account, CloudError> {
-        // An error message names this as the action that has failed.
+        // If a request below fails, the error message is "cannot " followed by this text.
         let action = "use the instance's service account, and there is no credentials_file";
         let call = metadata(
             environment,

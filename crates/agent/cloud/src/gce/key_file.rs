@@ -93,8 +93,9 @@ impl KeyFile {
         Ok(())
     }
 
-    /// Logs in and returns an access token. If the file names a service account to impersonate, the
-    /// first token is then exchanged for one of that account.
+    /// Logs in with the credentials in this file, and returns an access token. If the file names a
+    /// service account to impersonate, the token from the login is used to request a token for that
+    /// account, which is returned instead.
     pub async fn access_token(&self) -> Result<String, CloudError> {
         let now = Timestamp::now();
         let url = &self.service_account_impersonation_url;
@@ -104,9 +105,9 @@ impl KeyFile {
         let source = self.login_credentials();
         let login = source.login(IMPERSONATION_SCOPE, now).await?;
         let source_token = oauth::access_token(&login).await?;
-        // The remaining fields come from `Call::list`. It sets `source_token` as the bearer token.
-        // Its first argument is the IAM permission to mention in the error message if Google denies
-        // the request.
+        // `Call::list` is used here only as a convenient way to build a request with a bearer
+        // token. `iam.serviceAccounts.getAccessToken` is the permission that the error message
+        // names if Google denies the request.
         let call = Call {
             action: "impersonate the service account",
             method: Method::POST,

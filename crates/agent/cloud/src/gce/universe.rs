@@ -9,8 +9,9 @@ use crate::error::SettingsError;
 
 const PUBLIC_DOMAIN: &str = "googleapis.com";
 
-/// Fails if credentials of the universe `domain` must not be sent to `url`. An empty `domain` means
-/// the public Google Cloud.
+/// Fails if `url` belongs to the public Google Cloud, but the credentials belong to a separate
+/// installation of Google Cloud (a "universe"). Sending them to `url` would leak them. `domain` is
+/// the domain of the credentials' universe, and is empty for the public Google Cloud.
 pub(super) fn check(domain: &str, url: &str) -> Result<(), SettingsError> {
     if domain.is_empty() || domain == PUBLIC_DOMAIN || !is_public(url) {
         Ok(())

@@ -12,7 +12,7 @@ use crate::environment::InterfaceAddress;
 /// A made-up RFC number, under which `BLOCKS` lists the address ranges that routers do not forward.
 const PSEUDO_RFC: u32 = u32::MAX;
 
-/// The number of each RFC, with the blocks that it reserves.
+/// The number of each RFC, with the IP address ranges that it reserves.
 const BLOCKS: &[(u32, &[&str])] = &[
     (919, &["255.255.255.255/32"]),
     (1112, &["224.0.0.0/4"]),

@@ -10,7 +10,8 @@ use super::functions::{self, Machine};
 use super::parser::{Base, Branch, BranchKind, Command, Node, Operand, Pipeline, Template};
 use super::value::Value;
 
-/// Runs the template and returns its output, with [`NOTHING`] for each action that prints nothing.
+/// Runs the template and returns its output. Each `{{ .. }}` that prints nothing leaves the marker
+/// [`NOTHING`] in the output, so that the caller can tell where an expected address was not found.
 ///
 /// # Errors
 /// If a function refuses its arguments, or a limit is reached.
@@ -286,7 +287,8 @@ impl Evaluator<'_> {
         self.counted(functions::call(name, values, self.machine)?)
     }
 
-    /// The value of an operand, whose last field may be a method with arguments.
+    /// Evaluates an operand such as `$x.A.B`. As in Go's templates, the last name in the chain may
+    /// be a method, which is then called with `arguments`.
     fn evaluate_operand(
         &mut self,
         operand: &Operand,

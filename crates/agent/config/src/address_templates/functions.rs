@@ -93,7 +93,8 @@ pub fn call(
         return result;
     }
     Ok(match (name, arguments.as_slice()) {
-        // The evaluator stops at an argument that decides the result. None did, so the last wins.
+        // The caller short-circuits `and` and `or`, and calls this function only if no earlier
+        // argument has decided the result. So the result is the last argument.
         ("and" | "or", [_, ..]) => arguments.into_iter().next_back().unwrap_or(Value::Nil),
         ("not", [value]) => Value::Bool(!value.is_true()),
         ("eq", [first, others @ ..]) if !others.is_empty() => {

@@ -68,8 +68,9 @@ pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, Temp
     })
 }
 
-/// A placeholder in the output for a `{{ .. }}` that prints nothing. No address contains this
-/// character.
+/// Marks the place in a template's output where a `{{ .. }}` printed nothing. Without the marker, a
+/// template for several addresses could not tell that one of them was not found. No address
+/// contains this character.
 const NOTHING: char = '\0';
 
 /// Builds the message for a template, or a part of one, that finds no address. The message lists

@@ -367,7 +367,8 @@ impl Tokens {
             TokenKind::Word(name) if functions::is_known(&name) => Base::Function(name),
             TokenKind::Word(name) => return Err(functions::unknown(name)),
             TokenKind::Sign("(") => Base::Pipeline(Box::new(self.parenthesized()?)),
-            // The only sign that remains is `.`.
+            // `Sign` is a punctuation token. `is_operand` and the previous arm have dealt with all
+            // punctuation except `.`, so this token is a dot.
             TokenKind::Sign(_) => Base::Dot,
         };
         while let Some(name) = self.take_attached_field() {

@@ -17,8 +17,9 @@ type Test = Box<dyn Fn(&InterfaceAddress) -> bool>;
 /// Returns the addresses whose property matches `values` if `includes` is true, and the addresses
 /// whose property does not match if it is false.
 ///
-/// Several values are separated by `|`. For flags, all of them must be set. For networks and RFCs,
-/// each value adds its own matches, so an address may appear twice in the result.
+/// Several values are separated by `|`. For the property `flags`, all the values must be set. The
+/// properties `network` and `rfc` (the ranges that an RFC such as 1918 reserves) are filtered once
+/// for each value, so an address may appear twice in the result.
 ///
 /// # Errors
 /// If the property or one of the values is unknown.
@@ -45,8 +46,7 @@ pub fn select(
     };
     // For the properties `network` and `rfc`, a value such as `a|b` has been split into one test
     // for `a` and one for `b`. Each test filters the full list of addresses, and the results are
-    // concatenated. As a consequence, `exclude "network" "a|b"` drops an address only if it is in
-    // both `a` and `b`.
+    // concatenated. So `include` returns the matches of `a` before those of `b`, as Consul does.
     let selected = tests
         .iter()
         .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));

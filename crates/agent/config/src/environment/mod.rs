@@ -134,7 +134,8 @@ pub mod testing {
     pub use super::interfaces::testing::on;
     use super::*;
 
-    /// A machine with a few files and one address.
+    /// A fake machine for tests, with files in memory. `Sandbox::new` gives it one network address,
+    /// and a test can replace `addresses` if it needs others.
     pub struct Sandbox {
         pub files: BTreeMap<String, Vec<u8>>,
         pub addresses: Vec<InterfaceAddress>,

@@ -50,15 +50,13 @@ pub enum KeyType {
 
 /// Says whether a configuration key is a security setting, and how the agent handles it.
 ///
-/// The agent never silently ignores a setting that an operator relies on for protection. If it
-/// cannot implement the setting, it refuses to start, except where ignoring the setting is
-/// harmless.
+/// If ignoring a setting would leave the agent less protected than the operator expects, the agent
+/// must either enforce the setting or refuse to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
     /// The configuration key has nothing to do with security.
     None,
-    /// The agent implements this security setting. A configuration in which the setting could not
-    /// take effect is rejected.
+    /// The agent implements and enforces this security setting.
     Obeyed,
     /// The agent does not implement this security setting, so it rejects a configuration that turns
     /// the setting on. The string tells the operator why, and what to do.
@@ -86,8 +84,8 @@ pub struct Row {
     pub reloadable: bool,
     /// For a deprecated key, the key that replaces it.
     pub alias_of: Option<&'static str>,
-    /// For a deprecated key, the name of a boolean key. If the user sets the deprecated key, the
-    /// boolean key defaults to true.
+    /// For a deprecated key, the name of a boolean key that it turns on by default. For example,
+    /// setting the old key `acl_datacenter` also enables ACLs, so it implies `acl.enabled`.
     pub implies: Option<&'static str>,
     pub guard: Guard,
     /// The allowed values of a string, separated by commas. Empty if any value is allowed.

@@ -119,7 +119,8 @@ pub(super) fn closed_port_warnings(
 /// machine may be forwarded by NAT, so it counts as open if it is in the listener's IP family.
 fn is_open(advertised: IpAddr, listener: IpAddr, local_ips: &[IpAddr]) -> bool {
     if listener.is_unspecified() {
-        // A wildcard listener accepts both families, but IPv6 needs an address on this machine.
+        // A wildcard listener accepts both IPv4 and IPv6. We assume that every machine can receive
+        // IPv4, but it can receive IPv6 only if one of its interfaces has an IPv6 address.
         return advertised.is_ipv4() || local_ips.iter().any(IpAddr::is_ipv6);
     }
     let is_translated =

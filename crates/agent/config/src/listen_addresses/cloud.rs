@@ -180,9 +180,12 @@ impl CloudJoin {
         warnings
     }
 
-    /// Returns the keys that are ignored if this `retry_join` entry sets them. They work only if
-    /// the first two keys in the returned list are both set. For example, `session_token` needs
-    /// both `access_key_id` and `secret_access_key`.
+    /// Returns a group of keys that have no effect in this `retry_join` entry, so that the caller
+    /// can warn about any of them that is set.
+    ///
+    /// The group has no effect because its first two keys are not both set. For example, AWS
+    /// credentials need both `access_key_id` and `secret_access_key`. If one is missing, the other
+    /// is ignored, and so is `session_token`.
     fn ignored_key_group(&self) -> &'static [&'static str] {
         match self.provider {
             Provider::Aws if !self.has_all(&["access_key_id", "secret_access_key"]) => {

@@ -57,7 +57,8 @@ pub struct UnixSockets {
     pub mode: Option<u32>,
 }
 
-/// The machine on which a configuration is read. With `validate`, the agent may run elsewhere.
+/// The machine on which a configuration is being read. Some settings depend on it, such as the
+/// default addresses.
 #[derive(Clone, Copy)]
 pub struct Host<'a> {
     pub environment: &'a dyn Environment,

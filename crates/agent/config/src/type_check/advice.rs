@@ -79,10 +79,9 @@ fn difference(unknown: &str, key: &str) -> usize {
     // unknown name adds twice as much to the difference as a missing word.
     let extra = unmatched_difference(&unknown_words, &key_words);
     let missing = unmatched_difference(&key_words, &unknown_words);
-    // We are measuring how much a misspelled configuration key (`unknown`) differs from a valid one
-    // (`key`). `extra` is the total difference of the words in `unknown`, and `missing` is that of
-    // the words in `key`. Compute a weighted average per word, in which the words of `unknown`
-    // count twice.
+    // `extra` sums up how much each word of the misspelled name differs from the closest word of
+    // `key`. `missing` is the same sum in the other direction. Divide by the number of words, with
+    // the same weights, so that long names do not score worse than short ones.
     let weight = (2 * unknown_words.len() + key_words.len()).max(1);
     let by_words = (2 * extra + missing) / weight;
 
@@ -166,8 +165,8 @@ const OTHER_BLOCK_PENALTY: usize = DIFFERENCE_SCALE / 10;
 /// others.
 const SHORT_WORD_BYTES_MIN: usize = 3;
 
-/// Names that people commonly write, each with the real key, which comparing spellings would not
-/// find.
+/// Wrong key names that people commonly write, each paired with the real key. They are listed
+/// because the two names are spelled too differently for the search for typos to connect them.
 const SYNONYMS: &[(&str, &str)] = &[
     ("dc", "datacenter"),
     ("primary_dc", "primary_datacenter"),

@@ -191,9 +191,12 @@ impl Reader<'_> {
     }
 }
 
-/// Converts one object in a setting of the type `Objects` to JSON. If a key is repeated in the
-/// object, its last value normally wins. In configuration entries, and in load balancers with a
-/// routing table, all its values are collected into a list.
+/// Converts one block of a setting that may have several, such as one `load_balancer` block, to
+/// JSON.
+///
+/// If a key is repeated inside the block, its last value normally wins. But configuration entries
+/// and load balancers with a routing table write lists as repeated inner blocks. For them, all
+/// values of a repeated key are collected into a list.
 fn object_to_json(path: &str, object: &Value) -> Json {
     if path.starts_with("config_entries") {
         object.to_json_with_blocks()

@@ -18,7 +18,8 @@ pub struct AuditConfig {
     /// The files that the audit log is written to. The list is empty if audit logging is turned
     /// off.
     pub sinks: Vec<AuditSink>,
-    /// Whether all reads are logged too.
+    /// Whether the audit log records every read request, in addition to writes and refused
+    /// requests.
     pub has_reads: bool,
 }
 

@@ -11,7 +11,8 @@ use crate::settings::Settings;
 
 const TIME_MIN: Duration = Duration::from_secs(1);
 
-/// Adds the mistakes in the `backup` block to `findings`, and adjusts the default of `backup.keep`.
+/// Adds the mistakes in the `backup` block to `findings`. If the block limits the age of backups
+/// (`keep_for`) but not their number (`keep`), this also lifts the default limit on their number.
 pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings: &mut Findings) {
     let backup = &mut config.backup;
     let is_set = |name: &str| settings.is_set(&format!("backup.{name}"));

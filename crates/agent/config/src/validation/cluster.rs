@@ -125,7 +125,8 @@ pub fn gossip(join: &JoinConfig, findings: &mut Findings) {
 pub fn check_allowed_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings) {
     let join = &config.join;
     let network = &config.network;
-    // `tribune validate` may run on another machine, and then does not know the agent's address.
+    // The warning below is given only on the agent's own machine. `tribune validate` may run on
+    // another machine, where it would check the wrong address.
     let is_agent_machine = host.is_local;
     let uses_lan = true;
     let uses_wan = config.role.server;
@@ -231,8 +232,8 @@ struct OtherServer {
     is_known: bool,
 }
 
-/// Finds an entry of `retry_join` that refers to another machine. Entries that need no DNS lookup
-/// are tried first.
+/// Returns an entry of `retry_join` that refers to another machine, which shows that this server is
+/// meant to join others. Host names are examined last, because they need a slow DNS lookup.
 fn find_other_server(
     config: &RuntimeConfig,
     settings: &Settings,
@@ -295,7 +296,8 @@ enum JoinTarget {
 struct ThisServer<'a> {
     network: &'a NetworkConfig,
     environment: &'a dyn Environment,
-    /// The first labels of the node name and the host name, in lower case.
+    /// This server's node name and host name, in lower case and cut off at the first dot. A
+    /// `retry_join` entry with the same first label is taken to mean this server.
     names: [String; 2],
     /// The machine's addresses. They are listed only when needed, because that is slow.
     interfaces: OnceCell<Vec<InterfaceAddress>>,

@@ -168,7 +168,9 @@ pub(crate) fn read(
     (plain, front_doors)
 }
 
-/// True if a route may reach its instances over TLS, whatever `instance_tls` says.
+/// True if some route of this load balancer might connect to service instances over TLS, even with
+/// the balancer's `instance_tls` setting off. A route can choose HTTPS for its own backend. Routes
+/// from service tags count too, because they are not known until the balancer runs.
 fn may_choose_instance_tls(settings: &front_door::Settings) -> bool {
     let mut backends = settings
         .routes

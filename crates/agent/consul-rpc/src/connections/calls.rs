@@ -33,8 +33,9 @@ use crate::dispatch::Request;
 
 /// The header of a call is small: it contains only the method's name and a sequence number.
 const HEADER_BYTES_MAX: usize = 256;
-/// The size limit for the arguments of a call. A Raft log entry is at most 1 MiB, but in
-/// MessagePack the field names may take more space than the values.
+/// The size limit for the arguments of an RPC call. The arguments of a write become a Raft log
+/// entry, which may hold up to 1 MiB. This limit is higher, because the arguments also contain
+/// field names, which may take more space than the values.
 const ARGUMENTS_BYTES_MAX: usize = 4 << 20;
 /// How long an agent may take to read a reply. A long reply gets one extra second for every
 /// `SPEED_BYTES_MIN` bytes.
@@ -138,7 +139,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
 
     async fn serve_next(&mut self) -> io::Result<()> {
         let Connection { port, peer, .. } = self.connection;
-        // The call counts as unanswered until this guard is dropped.
+        // A server that shuts down waits for all calls in progress before it closes the connection.
+        // This guard marks the call as in progress until the function returns.
         let _unanswered = self.connection.calls.token();
 
         // Read the call's header. The first `?` returns if the stream breaks, and the second if the
@@ -150,7 +152,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
             .await?
             .map_err(invalid)?;
         let header: Header = msgpack::decode(&header_bytes).map_err(invalid)?;
-        // A peer that only fetches its certificate gets a small limit.
+        // Limit the size of the call's arguments. A peer that connects to request its first
+        // certificate is not authenticated yet, so it may send only a small message.
         let bytes_max = if peer.purpose == Purpose::Certificate {
             BODY_BYTES_FREE
         } else {

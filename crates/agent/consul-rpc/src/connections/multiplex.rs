@@ -60,7 +60,8 @@ async fn drained(Connection { port, calls, .. }: &Connection) {
     calls.wait().await;
 }
 
-/// Returns after a whole interval in which nothing has arrived.
+/// Returns once the Consul agent has sent nothing on its connection for a whole `SILENCE_INTERVAL`.
+/// The caller then treats the agent as dead, and closes the connection.
 async fn silence(has_received: &AtomicBool) {
     sleep(SILENCE_INTERVAL).await;
     while has_received.swap(false, Ordering::Relaxed) {

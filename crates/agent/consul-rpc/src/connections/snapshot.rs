@@ -51,9 +51,10 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let (input, mut writer) = tokio::io::split(stream);
     let budget = port.handle.api().budgets.bodies.clone();
     let mut reader = MessageReader::new(input, budget, peer.address);
-    // `value` returns a nested `Result`, and `?` handles only I/O errors. If the request was
-    // refused, for example for its size, `request` is an `Err` that is sent to the agent below. The
-    // limit is the size up to which a message needs no memory reservation.
+    // Read the snapshot request. It is small, because an archive is sent separately, so
+    // `BODY_BYTES_FREE` is enough as a size limit. `value` returns a nested `Result`, and `?`
+    // handles only I/O errors. If the request is too large, `request` is an `Err`, which is sent to
+    // the agent below.
     let request = reader.value(BODY_BYTES_FREE).await?;
 
     let (header, archive) = match answer(&port, peer, request, &mut reader).await {

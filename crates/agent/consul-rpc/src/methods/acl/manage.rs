@@ -23,8 +23,9 @@ pub(super) trait Noun: Default + Serialize + DeserializeOwned + Send + Sync {
 
     fn id(&self) -> &str;
 
-    /// Builds the reply to a deletion. The agent ignores the value, but its type must be right:
-    /// a string for some kinds of objects, and a boolean for others.
+    /// Builds the reply to the deletion of an ACL object. A Consul agent ignores the value, but it
+    /// must be able to decode the type. This default returns a string. Auth methods and binding
+    /// rules override it, because the agent expects a boolean for them.
     fn deletion_reply(id: &str) -> Result<Reply, RpcError> {
         Reply::of(id)
     }

@@ -240,7 +240,8 @@ async fn services_of_node(context: Context, request: CatalogRequest) -> Result<R
         let Some((node, services)) = found else {
             return field("NodeServices", &NodeServiceList::default());
         };
-        // An empty list is encoded as nil, unless the call has a filter.
+        // Match Consul's replies: a node without services has nil as its list, but a filter that
+        // matches no service yields an empty list.
         let is_nil = services.is_empty() && !is_filtered;
         let converted = services
             .iter()

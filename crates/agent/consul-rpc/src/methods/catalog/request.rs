@@ -27,8 +27,9 @@ pub(crate) struct CatalogRequest {
     pub service_name: String,
     /// A reverse DNS lookup sends this address instead of `service_name`.
     pub service_address: String,
-    /// True if `service_tag` and `service_tags` apply. When this is false, the agent's DNS server
-    /// still sends one empty tag, which must be ignored.
+    /// True if the request filters instances by `service_tag` and `service_tags`. If this is false,
+    /// both fields must be ignored: for a DNS query without a tag, a Consul agent fills them with
+    /// one empty tag.
     pub tag_filter: bool,
     pub service_tag: String,
     pub service_tags: Vec<String>,
@@ -186,7 +187,9 @@ impl CatalogRequest {
     }
 }
 
-/// Builds a reply that contains an index but no rows. A blocking call waits first, as usual.
+/// Builds the empty reply to a read of a cluster peer's data, since Tribune has no peers. A
+/// blocking call still waits before it gets this reply, so that the Consul agent does not poll in a
+/// busy loop.
 pub(crate) async fn without_rows(context: &Context) -> Result<Reply, RpcError> {
     let nothing = context.read(query::nothing()).await?;
     Reply::with_meta(context.meta(nothing.shared()), &TextMap::new())

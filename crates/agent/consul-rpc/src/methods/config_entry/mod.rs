@@ -84,7 +84,8 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
         let matches = matching_defaults(filter, &rows)?;
         (matches.len(), encode_list(&kind, &matches)?)
     } else {
-        // Without a filter, calls for the same kind share one encoding of the list.
+        // The call has no filter expression, so its reply is the same as for every other call that
+        // lists this kind of configuration entry. Encode the list once, and cache the bytes.
         let list_kind = kind.clone();
         let encode = move |rows: &Vec<Arc<EntryRow>>| Ok(encode_list(&list_kind, rows)?);
         let fields = context.shared_fields(&rows, &kind, encode).await?;

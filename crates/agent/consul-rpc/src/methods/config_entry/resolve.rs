@@ -83,13 +83,15 @@ pub(super) async fn resolve(
     };
     let rows = context.read(query::entries(entry_query)).await?;
 
-    // Requests that read the same rows share one encoded reply if their `variant` is equal too.
+    // The encoded reply is cached and reused for other calls that read the same `rows`. `variant`
+    // is the cache key, so it must contain everything else that the reply depends on.
     let variant = format!("{name:?} {upstreams:?}");
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
         Ok(msgpack::encode(&service_config(name, upstreams, rows))?)
     };
     let reply = context.variant_reply(&rows, &variant, encode).await?;
-    // This method's reply is wrapped in a MessagePack string, with no other values before it.
+    // Consul's agents expect this reply to be wrapped in a MessagePack string. Some methods put a
+    // prefix, such as a count, into that string. This method has none, so the argument is empty.
     reply.packed(&[])
 }
 
@@ -127,8 +129,11 @@ fn service_config(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) 
     }
 }
 
-/// Turns all numbers into floats, as in the catalog's replies. The agent compares its merged
-/// registration with the one in the catalog, and treats a float and an integer as different.
+/// Turns all numbers in a proxy's configuration into floats, as in the catalog's replies.
+///
+/// A Consul agent merges this configuration into the proxy's registration, and compares the result
+/// with the catalog. It treats `1` and `1.0` as different, so it would otherwise register the proxy
+/// again at every sync.
 fn with_float_numbers(mut config: RawConfig) -> RawConfig {
     numbers_as_floats(&mut config);
     config

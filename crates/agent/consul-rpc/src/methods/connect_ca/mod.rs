@@ -39,7 +39,9 @@ async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
     let rows = stored.own.share();
     let meta = stored.meta.clone();
     let api = context.api.clone();
-    // The encoded reply is cached with `rows`. The key must cover every other input of `encode`.
+    // `shared_fields` below caches the encoded reply, and reuses it for calls that have the same
+    // `rows` and the same `cache_key`. So `cache_key` must contain everything besides `rows` that
+    // the reply depends on.
     let trusted_roots: Vec<_> = stored
         .trust
         .roots
@@ -91,7 +93,8 @@ fn cluster_id(roots: &CaRoots) -> String {
 
 #[derive(Serialize)]
 struct ConfigurationReply {
-    /// Agents expect the cluster id here, but the response of the HTTP route does not contain it.
+    /// Consul's agents expect the cluster id next to the CA's configuration. It is a separate field
+    /// because `CaConfiguration`, which comes from the HTTP API, does not contain it.
     #[serde(rename = "ClusterID")]
     cluster_id: String,
     #[serde(flatten)]

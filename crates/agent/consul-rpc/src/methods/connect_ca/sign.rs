@@ -24,7 +24,8 @@ use tribune_state::{Caller, Command, Index};
 use super::current_roots;
 use crate::Context;
 
-/// A DNS name that every agent's certificate contains, and that no gateway's certificate contains.
+/// This name is removed from the DNS names in a signing request. The server adds it to every
+/// agent's certificate anyway, and never puts it into a gateway's certificate.
 const LOCALHOST: &str = "localhost";
 
 #[derive(Default, Deserialize)]
@@ -265,8 +266,9 @@ async fn finish_issuing(
         .into_iter()
         .next();
     let leaf = leaf.ok_or(ClusterError::UnknownRequest)?;
-    // `signed_at` is the Raft index at which the certificate was signed. The no-op `Barrier`
-    // command above was committed after that, so the log has reached at least the next index.
+    // A Consul agent uses a renewed certificate only if its index is higher than that of the old
+    // one, so report the index after `signed_at`. The no-op `Barrier` write above has advanced the
+    // log at least that far, so the next certificate gets a higher index again.
     let issued_at = signed_at.0 + 1;
     let issued = IssuedCertificate {
         serial_number: leaf.serial,

@@ -68,7 +68,8 @@ async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, R
             .clone_from(&api.config.node.datacenter);
     }
 
-    // Calls share one encoded reply if they read the same rows and have the same `variant`.
+    // The encoded reply is cached and reused for other calls that read the same `rows`. `variant`
+    // is the cache key, so it must contain everything else that the reply depends on.
     let variant = format!("{arguments:?} {facts:?}");
     let home = context.home.clone();
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
@@ -137,7 +138,9 @@ fn compile(
     }
 }
 
-/// Compiles the discovery chain of one service repeatedly, with different overrides.
+/// Holds the inputs for compiling one service's discovery chain. A request may override settings of
+/// the chain, such as its protocol. The chain is compiled with and without each override, to find
+/// out which overrides make a difference.
 struct ChainCompiler<'a> {
     arguments: &'a ChainArguments,
     facts: &'a ChainFacts,
@@ -158,7 +161,9 @@ impl ChainCompiler<'_> {
         Ok(chain)
     }
 
-    /// Returns true if `overrides` make the chain differ from `plain` in more than its hash.
+    /// Returns true if applying `overrides` changes the discovery chain. `plain` is the chain that
+    /// was compiled without any overrides. The comparison ignores `customization_hash`, which is a
+    /// hash of the overrides themselves and so always differs.
     fn has_effect(&self, overrides: ChainOverrides, plain: &ApiChain) -> Result<bool, HttpError> {
         if !overrides.is_set() {
             return Ok(false);

@@ -76,8 +76,9 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
             };
             return context.variant_reply(&entries, &cache_key, encode).await;
         }
-        // While this blocking call waited, the gateway's configuration entry was changed to include
-        // all services (`*`). The call must report that change, so the read below must not block.
+        // While this blocking call waited, the gateway's configuration entry gained the wildcard
+        // service `*`. The reply then also needs the list of services from the catalog, so a second
+        // read follows. That read must not block, because the call already has a change to report.
         options = non_blocking;
     }
     reply_with_catalog(&context, &options, gateway, encode_links).await

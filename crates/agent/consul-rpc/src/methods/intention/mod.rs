@@ -132,7 +132,9 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
         let entries = EntryTables::of(rows);
         let mut lists = Vec::with_capacity(services.len());
         for name in &services {
-            // If all connections to the service must be denied, that replaces its intentions.
+            // The service may have a security setting that Consul's agents cannot enforce. In that
+            // case `denial` returns a "deny all" intention, which is sent instead of the stored
+            // intentions.
             let intentions = restriction::denial(&entries, name)
                 .unwrap_or_else(|| without_peers(Intention::to(&entries, name)));
             lists.push(intentions);
@@ -144,20 +146,22 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
 
 /// Builds the query for the intentions that have one of `services` as their destination.
 ///
-/// If the RPC's token may read the `service-defaults` entries of these services, the query fetches
-/// them too. They may contain a security setting that Tribune cannot pass on to Consul's agents.
-/// `restriction::denial` then replaces the service's intentions with one that denies all
-/// connections.
+/// If the caller's token may read the `service-defaults` entries of these services, the query
+/// fetches them too. Such an entry may protect a service with an Envoy extension, which Tribune
+/// does not send to Consul's agents. The reply must then deny all connections, so that the service
+/// is not left unprotected.
 ///
-/// Any other token gets only the stored intentions. No proxy can miss the denial that way, because
-/// a proxy's token has `service:write`, which allows reading the `service-defaults`.
+/// Any other token gets only the stored intentions. That is safe, because a proxy's token has
+/// `service:write`, and so can always read the `service-defaults` of its service.
 async fn destination_query(context: &Context, services: &[String]) -> Result<EntryQuery, RpcError> {
     let mut may_read_defaults = context
         .permissions()
         .await
         .is_ok_and(|permissions| may_read_all(&permissions, services));
     if !may_read_defaults {
-        // The token or its permissions may come from a write that this server has not applied yet.
+        // The check above may have used stale permissions, for example if the token has just been
+        // created. Check again with up-to-date permissions before treating the token as not
+        // allowed.
         let newest_permissions = context
             .api
             .cluster

@@ -16,9 +16,10 @@ use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, Registration, WILDCAR
 use tribune_mesh_rules::intention::Intention;
 use tribune_mesh_rules::proxy_plan::{self, PlanInputs};
 
-/// Returns a "deny all" intention if the destination's `service-defaults` or the `proxy-defaults`
-/// contain a security setting that Tribune cannot pass on to Consul's agents, such as an Envoy
-/// extension. The result replaces the destination's stored intentions.
+/// Returns a "deny all" intention if the service `destination` relies on a security setting that
+/// Consul's agents do not receive from Tribune, such as an Envoy extension in its
+/// `service-defaults`. Their proxies would otherwise serve callers without that protection. The
+/// result replaces the service's stored intentions.
 pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Intention>> {
     let description = denial_reason(entries, destination)?;
     let source = IntentionSource {
@@ -33,9 +34,10 @@ pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Int
 
 /// Returns the reason why all callers of `service` must be denied, if there is one.
 ///
-/// To find out, this computes the configuration of an imaginary sidecar that has no intentions and
-/// allows connections by default. If the result still has a deny rule, a `service-defaults` or
-/// `proxy-defaults` entry has caused it. The name of that rule describes the reason.
+/// Tribune's own sidecars deny all callers if a `service-defaults` or `proxy-defaults` entry has a
+/// security setting that they cannot enforce. To reuse that logic, this computes the configuration
+/// of an imaginary sidecar that has no intentions and allows connections by default. Any deny rule
+/// in the result comes from such a setting, and its name describes the reason.
 fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
     let sidecar = Registration {
         id: String::new(),
@@ -71,12 +73,13 @@ fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
     None
 }
 
-/// Returns the `proxy-defaults` entry and the `service-defaults` entry of `service`. The caller
-/// searches them for security settings that Consul's agents would not receive from Tribune, and so
-/// could not enforce.
+/// Returns the `proxy-defaults` entry and the `service-defaults` entry of `service`, for a search
+/// for security settings. Tribune does not implement sending such settings, for example Envoy
+/// extensions, to Consul's agents. If the search finds one, all connections to the service are
+/// denied, so that it does not run unprotected.
 ///
-/// Consul's agents do receive and enforce the `Config` field of the `proxy-defaults`. That field is
-/// cleared here, so that the search does not report it.
+/// The `Config` field of the `proxy-defaults` is cleared, because Consul's agents do receive and
+/// enforce it.
 fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>> {
     let global = ProxyDefaults {
         name: kind::GLOBAL.to_owned(),
