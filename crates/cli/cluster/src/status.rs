@@ -170,8 +170,8 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
         ""
     };
     let since = problem.since.0.map(|time| format!("{time}{flapping}"));
-    // The line "Down" is omitted for a problem of a service, because the summary already says that
-    // the service is down.
+    // `unavailable` is printed below under the label "Down:". Leave it out if the problem is about
+    // a service, because the problem's summary already says that the service is down.
     let is_about_service = !problem.subject.service.is_empty();
     let unavailable = (!is_about_service).then(|| problem.unavailable.to_string());
     let nodes = (problem.nodes.count > 1).then(|| problem.nodes.to_string());

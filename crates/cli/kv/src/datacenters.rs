@@ -245,10 +245,12 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
     for KeyInBoth { copied, original } in by_key.into_values() {
-        // Keys that serve as locks are left out of the comparison. A key counts as a lock if a
-        // session holds it in the source datacenter (`original`). A session in the replicating
-        // datacenter (`copied`) counts only if the source lacks the key. Otherwise, locking a
-        // replicated key would keep us from noticing that its value differs from the source's.
+        // We are checking whether the replicating datacenter has the same keys as its source. Keys
+        // that a session has locked are not replicated, so they may differ, and we skip them.
+        //
+        // If the source has the key (`original`), only a lock in the source counts. Otherwise,
+        // locking the replicated key (`copied`) would keep us from noticing that its value is
+        // outdated.
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

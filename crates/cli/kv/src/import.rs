@@ -187,7 +187,8 @@ fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure 
     let total = keys.len();
     let in_doubt = batch.len();
     let state_of_rest = if error.is_transient() {
-        // The write may have succeeded although its response was lost.
+        // After a transient error such as a timeout, we cannot tell whether the servers have
+        // committed the transaction with these keys. So the message names both possibilities.
         format!("of the next {in_doubt}, from {first:?}, either all are or none")
     } else {
         format!("the others, from {first:?}, are not")
@@ -269,7 +270,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The import gives up if the rate limit refuses one batch for this long.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The status of a body with too many bytes or operations.
+/// The HTTP status with which the agent refuses a transaction that has too many bytes or too many
+/// operations.
 const TOO_LARGE: u16 = 413;
 
 /// Why a document cannot be imported.

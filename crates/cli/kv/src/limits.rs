@@ -81,8 +81,9 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         // if both a prefix and `-all` are given.
         write_target(flags)?;
     }
-    // The parameter `all` is needed only to turn off the history of all keys. It is not sent
-    // otherwise, because agents of an earlier version refuse it.
+    // The agent asks for the parameter `all` as a confirmation before it turns off the history of
+    // all keys, because that erases every old value. Do not send the parameter with any other
+    // change of the limits, because agents that run older versions of Tribune refuse it.
     if flags.bool("all") && turns_history_off {
         query.push(("all", String::new()));
     }
@@ -140,8 +141,9 @@ fn allow_missing_prefix(
     requests: &Requests,
 ) -> Result<(), Failure> {
     let in_effect: Vec<HistoryLimits> = requests.get((ROUTE, ""), &Params::new())?;
-    // The row with the empty prefix has the global limits. Without it, there is nothing to compare
-    // the new limits with.
+    // Find the current history limits for all keys, which are listed under the empty prefix. We
+    // compare them with the new limits to see whether the change would delete old values. If the
+    // servers have not listed them, we cannot tell, and allow the change.
     let Some(old) = in_effect.iter().find(|limits| limits.prefix.is_empty()) else {
         return Ok(());
     };

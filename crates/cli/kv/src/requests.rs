@@ -109,11 +109,12 @@ impl Requests {
         Ok((answer.value, answer.meta.index))
     }
 
-    /// Asks the servers to validate a write without making it. Returns `None` if they or the agent
-    /// are too old to support dry runs.
+    /// Asks the servers to validate a write without making it. Returns `None` if the servers or the
+    /// agent are too old to support dry runs.
     ///
-    /// In that case, it fails if a staged rollout (a `kv push` that reaches the nodes in steps) is
-    /// in progress for the key. Those old servers would let the write interfere with the rollout.
+    /// With such old servers, this function makes one check itself. It fails if a staged rollout (a
+    /// `kv push` that reaches the nodes in steps) is in progress for the key. The old servers can
+    /// run rollouts, but would not refuse a write that interferes with one.
     pub fn dry_run(
         &self,
         (route, key): (&str, &str),
@@ -158,8 +159,11 @@ impl Requests {
         Ok((answer.value, answer.meta.index))
     }
 
-    /// Fails if the token may not read all keys below `prefix`. This needs its own request, because
-    /// a list does not tell a client without a token that keys were filtered out.
+    /// Fails if the ACLs do not let this client read all keys below `prefix`.
+    ///
+    /// Listing the keys does not always reveal that. The servers leave out the keys that a client
+    /// may not read, and say so in a header only if the client has sent a token. This function
+    /// therefore makes a separate request, which fails with 403 instead.
     pub fn require_read(&self, prefix: &str) -> Result<(), Failure> {
         let request = raw::get(&self.client, "/v1/agent/kv/", prefix, &[]);
         match self.block_on(request) {

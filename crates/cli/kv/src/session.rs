@@ -166,6 +166,8 @@ fn parse_lock_delay(flags: &Parsed) -> Result<Option<LockDelay>, Failure> {
     Ok(Some(LockDelay(delay)))
 }
 
+/// The longest lock-delay that a session may have, in nanoseconds.
+///
 /// Source: Consul 2.1 documentation, "Create session".
 const LOCK_DELAY_MAX_NS: i64 = 60_000_000_000;
 

@@ -79,10 +79,13 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // result shows which keys the undo would leave unchanged because a session has locked them.
     // Older versions of Tribune do not support dry runs, and the result is then `None`.
     let dry_run_result = requests.dry_run((UNDO, key), &undo_params, &Value::Null)?;
-    // A staged rollout gives new KV values to the nodes in steps, and can be rolled back if it
-    // fails. If the newest rollout has already been rolled back, an undo without `-index` must be
-    // refused. The servers normally refuse it during the dry run. Older servers do not support dry
-    // runs, so for them we make the check here.
+    // A staged rollout gives new KV values to the nodes in steps, and is rolled back automatically
+    // if it fails. A user who runs `kv undo` after that probably wants to revert the rollout. But
+    // an undo without `-index` would revert the rollback or an unrelated change instead, so it must
+    // be refused.
+    //
+    // The servers normally refuse it during the dry run. Older servers do not support dry runs, so
+    // for them we make the check here.
     let supports_dry_run = dry_run_result.is_some();
     if !supports_dry_run
         && index_flag.is_none()
@@ -211,8 +214,10 @@ fn without_history(
         keys.remove(&diff.key);
     }
     if !keys.is_empty() {
-        // `keys` should hold only the keys without a history. If the servers can return a key's
-        // value at `index`, it does have a history, so remove it from the set.
+        // We are looking for the keys that cannot be reverted to their state at `index`, because
+        // the servers keep no history for them. `keys` may still include keys that were rewritten
+        // with the same value. Read the keys as they were at `index`, and rule out every key whose
+        // old value the servers can return.
         let earlier = requests.wait(requests.client.kv().list(prefix).option("at", index))?;
         for pair in &earlier {
             keys.remove(&pair.key);

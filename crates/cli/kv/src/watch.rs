@@ -123,7 +123,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
-/// Runs `watch -feed`, which prints the rows of some topics, and then each change to them.
+/// Runs `watch -feed`. Its arguments name the data to follow, such as `service:web` or `kv:web/`.
+/// It prints the current state of that data, and then each change to it.
 fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // With `-feed`, the arguments are topics instead of a program, so flags may follow them.
     let reparsed = flags.clone().with_later_flags(&COMMAND.all_flags());

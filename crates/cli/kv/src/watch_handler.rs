@@ -15,7 +15,8 @@ use tribune_os::posix::{Pid, Signal, kill_process};
 use tribune_os::process::{Processes, has_controlling_terminal};
 use tribune_watch::{Change, Exec};
 
-/// The time for the program to end after a signal, as in `lock`. It then gets SIGKILL.
+/// When `watch` is told to exit by a signal, it gives the user's handler program this long to end,
+/// and then sends it SIGKILL.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) enum HandlerEnd {

@@ -34,7 +34,8 @@ impl RequestError {
     }
 }
 
-/// The URL path of a request is `route` followed by `name`. Only `name` is percent-encoded.
+/// The methods that take `route` and `name` concatenate them to form the URL path, as in
+/// `/v1/catalog/service/` and `web`. Only `name` is percent-encoded.
 impl Agent {
     pub fn new(console: &mut Console, flags: &Parsed) -> Result<Agent, Failure> {
         Ok(Agent {

@@ -107,8 +107,8 @@ impl Member {
         self.status == ALIVE
     }
 
-    /// Whether the member is marked as leaving. Such a member still answers gossip, but the agent
-    /// that lists it has heard that a member with this name is leaving.
+    /// Whether the member's gossip status is "leaving". The status can be wrong: a healthy member
+    /// may get it because an earlier member with the same name has left the pool.
     pub fn is_leaving(&self) -> bool {
         self.status == LEAVING
     }
@@ -125,8 +125,11 @@ impl Member {
             .is_some_and(|build| build.ends_with(":tribune"))
     }
 
-    /// Returns the id of the member's cluster if it is a Tribune server with `serve_consul_agents`.
-    /// This relies on the tags as they appear in the member list of a Consul agent.
+    /// If this member is a Tribune server with `serve_consul_agents` enabled, returns the id of its
+    /// cluster.
+    ///
+    /// The member must come from the member list of a Consul agent. A Tribune agent leaves
+    /// Tribune's own gossip tags out of its list, so the result would always be `None`.
     pub fn cluster_for_consul_agents(&self) -> Option<&str> {
         if !self.tags.contains_key("tribune_serves") {
             return None;

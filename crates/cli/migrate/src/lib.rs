@@ -64,7 +64,9 @@ fn timeout(flags: &Parsed, is_manual: bool) -> Result<Duration, Failure> {
     Ok(flags.duration("timeout")?.unwrap_or(default))
 }
 
-/// Turns Ctrl-C into a failure, so that the operator learns what to do next.
+/// Runs `work`, and returns an error if the operator presses Ctrl-C first. Without this, the signal
+/// would kill the process silently. With an error, the caller can print that the migration is
+/// incomplete, and how to continue it.
 async fn interruptible<T, E: From<Failure>>(
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {

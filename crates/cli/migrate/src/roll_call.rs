@@ -13,15 +13,17 @@ use tribune_client::{Client, Error};
 
 use crate::consul;
 
-/// How many times a server is asked to query all pool members for their gossip keys. One attempt is
-/// not enough, because a packet can get lost, and a member may not have heard of that server yet.
+/// To count the pool members that can reach a server, we have the server ask every member for its
+/// gossip keys, and count the replies. This is the most times that we do so. Once is not enough,
+/// because a packet can get lost, and a member may not have heard of the server yet.
 const ATTEMPTS_MAX: usize = 3;
 /// Replaces `ATTEMPTS_MAX` in a pool whose gossip is not encrypted.
 ///
-/// To count the members that can reach a server, we have that server ask all members for their
-/// gossip keys. The members spread this query among themselves by gossip. Without encryption,
-/// members that run older versions of Tribune do not spread it, so more attempts are needed. In a
-/// small pool, each attempt misses a given member about one time in three.
+/// To count the members that can reach a server, we have that server send a keyring query to all of
+/// them. That works even without encryption, because the members then reply with an error. But
+/// older versions of Tribune do not pass the query on to other members in that case, so more
+/// attempts are needed. In a small pool, each attempt misses a given member about one time in
+/// three.
 const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
 /// The timeout of one HTTP request to list the gossip keys. If a pool member does not reply, the
 /// server delays its response by a time that grows with the size of the pool.
@@ -41,8 +43,11 @@ pub(crate) enum Replies {
     /// The number of pool members that answered the keyring query with a list of their gossip keys.
     WithKeys(usize),
     /// The number of pool members that answered the keyring query with an error. If gossip is not
-    /// encrypted, every reply is an error, because there are no keys to list. A Tribune server
-    /// without encryption does not send the query to other members, and reports only its own error.
+    /// encrypted, every reply is an error, because there are no keys to list. Such a reply still
+    /// shows that the member can reach the server that sent the query.
+    ///
+    /// The count is useless if that server runs Tribune without encryption, because the server then
+    /// asks no other member.
     Failures(usize),
 }
 
@@ -56,10 +61,9 @@ impl Replies {
     fn attempts_max(self) -> usize {
         match self {
             Replies::WithKeys(_) => ATTEMPTS_MAX,
-            // The members have answered the keyring query with errors. That usually means that
-            // gossip is not encrypted, in which case the query has to be sent more often to reach
-            // everyone. If the errors have another cause, we merely send it a few more times than
-            // necessary.
+            // The members have answered the keyring query with errors, which usually means that
+            // gossip is not encrypted. Older versions of Tribune do not pass the query on to other
+            // members in that case, so it takes more attempts to reach everyone.
             Replies::Failures(_) => UNENCRYPTED_ATTEMPTS_MAX,
         }
     }
@@ -88,15 +92,16 @@ struct Tally {
 }
 
 impl Tally {
-    /// Adds the result of one keyring query to the tally. Returns how many pool members are known
-    /// to have answered at least one query.
+    /// We count the pool members that can reach a server by having the server query all of them
+    /// several times. This adds the replies to one such query, and returns how many different
+    /// members have replied so far. The result is a lower bound, because the server does not name
+    /// every member that replies.
     fn add(&mut self, answer: Answer) -> Replies {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
         let count = self.count_max.max(self.names.len());
-        // A member replies to the keyring query either with its keys or with an error. Both prove
-        // that the member can reach the server, so `count` covers both, over all queries so far.
-        // Return it in the same variant of `Replies` as the latest query had.
+        // Keep the kind of the latest replies. The caller uses it to tell whether gossip is
+        // encrypted, which determines how often the query is repeated.
         match answer.replies {
             Replies::WithKeys(_) => Replies::WithKeys(count),
             Replies::Failures(_) => Replies::Failures(count),
@@ -121,7 +126,9 @@ pub(crate) async fn repeat_until(
     }
 }
 
-/// Has `server` run one keyring query.
+/// Has `server` ask every member of the gossip pool for its keys. We ignore the keys, and return
+/// only the count of replies and any names that came with them. A reply shows that the member can
+/// reach `server` by UDP.
 async fn ask(server: &Client) -> Result<Answer, Error> {
     let body = server.get(PATH).timeout(ANSWER_TIME_MAX).await;
     match body.and_then(|body| consul::decode::<Vec<PoolKeyring>>(PATH, &body)) {

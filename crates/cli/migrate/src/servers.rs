@@ -185,9 +185,12 @@ impl Requests {
         Ok(())
     }
 
-    /// Checks which servers are running, and requests the stop or start of each one that is not yet
-    /// in the state that `is_done` accepts. Returns the names of those servers, formatted for a
-    /// message, or `None` if there are none.
+    /// Probes whether each of Consul's `servers` is running, and finds the servers for which
+    /// `is_done` returns false. To stop or start each of them, it runs the operator's shell
+    /// command, or prints an instruction if the operator has given no command.
+    ///
+    /// Returns the names of the servers that are not done yet, formatted for a message, or `None`
+    /// if all are done.
     pub async fn ask_for_rest(
         &mut self,
         console: &mut Console,
@@ -210,8 +213,10 @@ impl Requests {
         Ok(Some(listed(pending.keys())))
     }
 
-    /// Forgets each server for which `is_done` is true, unless its stop or start command is still
-    /// running. If a stopped server comes back, it can then be stopped again.
+    /// `ask` stops or starts each server only once, and remembers in `requested` that it has done
+    /// so. This function removes the servers for which `is_done` is true from that map, so that
+    /// `ask` can stop a server again if someone restarts it. A server stays in the map while its
+    /// stop or start command is still running.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
         self.requested
             .retain(|name, running| running.is_some() || !is_done(name));

@@ -38,7 +38,8 @@ pub(crate) struct Tribune {
     /// How long a failed request is retried, to outlast an election or a restart. Every request
     /// that this type sends is safe to repeat.
     retry_time_max: Duration,
-    /// How long to wait until a server has announced itself to Consul's agents.
+    /// How long to wait for one of Tribune's servers to advertise itself in gossip as a Consul
+    /// server. Consul's agents send it no requests until it does.
     offer_time_max: Duration,
 }
 
@@ -118,8 +119,11 @@ impl Tribune {
         }
     }
 
-    /// Sets whether the Tribune cluster accepts writes, and whether Consul's agents can see its
-    /// servers. `stopped` names the Consul servers that are known to be stopped.
+    /// Sets whether the Tribune cluster accepts writes, and whether its servers advertise
+    /// themselves as servers to Consul's agents.
+    ///
+    /// `stopped` names the Consul servers that are known to be stopped. Tribune tells all agents by
+    /// gossip that these servers are down, so that the agents stop calling them.
     pub async fn set(&self, mode: Mode, stopped: Vec<String>) -> Result<ModeReport, Failure> {
         let error_context = "Cannot change the mode of Tribune";
         let body =
@@ -220,9 +224,11 @@ impl Tribune {
             .map_err(failed("Tribune cannot restore Consul's snapshot"))
     }
 
-    /// Restores the snapshot `archive` into Tribune. The cluster must be in standby, the mode in
-    /// which it refuses all other writes. Afterwards, the indexes that clients see are above
-    /// `last_index`. The request is not retried after an HTTP status below 500, except for 429.
+    /// Restores Consul's snapshot `archive` into Tribune. The cluster must be in standby, the mode
+    /// in which it refuses all other writes.
+    ///
+    /// `last_index` is the last index of Consul's Raft log. Tribune continues with higher indexes,
+    /// so that clients never see an index go backwards.
     pub async fn restore(&self, archive: Bytes, last_index: u64) -> Result<(), Failure> {
         let index = last_index.to_string();
         let params = [
@@ -255,8 +261,11 @@ impl Tribune {
         .await
     }
 
-    /// Counts the items of the list at `path`. This uses a stale read, because Tribune answers no
-    /// other reads while a migration hides its servers from Consul's agents.
+    /// Counts the items of the list that Tribune returns at `path`.
+    ///
+    /// This uses a stale read, because it must also work in `Mode::Withdrawn`. In that mode,
+    /// Consul's servers may be in charge and have newer data, so Tribune refuses every read that
+    /// promises current data.
     pub async fn count(&self, path: &str) -> Result<usize, Failure> {
         let is_stale = true;
         let count = self.retry(is_transient, async || {

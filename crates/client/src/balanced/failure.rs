@@ -11,8 +11,9 @@ use crate::error::{Cause, ErrorKind};
 /// The reason why an instance did not answer a request; see [`BalancedService::request`]. A valid
 /// negative response, such as a 404, is not a failure.
 ///
-/// The `?` operator converts any error into a `Failure`, including an `anyhow` error. Such a
-/// request may have had an effect, so it is not retried unless the service is [repeatable].
+/// The `?` operator converts any error into a `Failure`, including an `anyhow` error. An arbitrary
+/// error does not show whether the instance has already acted on the request. So after a `Failure`
+/// that was made with `?`, the request is retried only if the service is [repeatable].
 ///
 /// [`BalancedService::request`]: super::BalancedService::request
 /// [repeatable]: super::BalancedService::repeatable

@@ -372,7 +372,8 @@ impl fmt::Debug for BalancedService {
 #[derive(Debug)]
 #[must_use = "the request is over when this is dropped"]
 pub struct PickedInstance {
-    /// The start of the balancer's clock, not of this request.
+    /// When the load balancer was created. The balancer expresses all times as durations since this
+    /// instant, so `report` needs it to say when the request ended.
     began: Instant,
     target: Target,
     /// Counts the request as in flight until it is dropped.

@@ -255,7 +255,9 @@ impl<T: 'static> IntoFuture for Read<T> {
 #[derive(Debug)]
 #[must_use = "a write does nothing until it is awaited"]
 pub struct Write<T>(
-    // A write is sent like a read. The wrapper hides the methods that would repeat the request.
+    // `Read` has all the code for sending a request, so a write reuses it. But `Read` also has
+    // methods that send its request repeatedly, such as `watch`. Keeping this field private makes
+    // them unavailable for a write.
     Read<T>,
 );
 

@@ -121,8 +121,9 @@ impl Transport {
                 return self.send_once(call).await;
             }
             let reply = self.send_once(&exact::transaction(call)?).await?;
-            // Convert the transaction's result into the reply that the original request would have
-            // got.
+            // The key cannot be written in a URL path, so we have sent a transaction in place of
+            // `call`. Convert the transaction's result into the reply that the caller expects from
+            // the KV endpoint.
             exact::answer(call, reply)
         })
     }
@@ -156,8 +157,10 @@ impl Transport {
         }
     }
 
-    /// Converts a timeout or a connection error into `Error::Transport`. A timeout also closes the
-    /// idle connections.
+    /// Converts a timeout or a connection error into `Error::Transport`.
+    ///
+    /// After a timeout, this also closes the pooled connections to the agent that are not in use.
+    /// They have probably stopped working too, and would make later requests hang.
     fn to_transport_result<T>(
         &self,
         call: &Call,

@@ -15,10 +15,12 @@ const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
 /// How long addresses stay cached. This covers the several HTTP requests that one ACL login makes,
 /// but is shorter than the usual TTL of a DNS record.
 const CACHE_TTL: Duration = Duration::from_secs(30);
-/// The cache is emptied when it has this many names.
+/// The most host names that the cache of slow DNS lookups holds. When the cache is full, it is
+/// emptied.
 const SLOW_NAMES_MAX: usize = 256;
 
-/// The results of slow lookups, by `host:port`.
+/// The results of DNS lookups that took a long time, by `host:port`. Fast lookups are not cached,
+/// because they are cheap to repeat.
 type AddressCache = HashMap<String, CachedLookup>;
 
 struct CachedLookup {
@@ -28,8 +30,12 @@ struct CachedLookup {
 
 static CACHE: LazyLock<Mutex<AddressCache>> = LazyLock::new(Mutex::default);
 
-/// Returns the cached addresses of `authority`, or else runs `lookup`. The result is cached only if
-/// the lookup was slow.
+/// Returns the addresses of `authority` (`host:port`) from the cache, or else runs the DNS query
+/// `lookup`.
+///
+/// The result is cached only if the query was slow, which suggests that a name server is down and
+/// that the next query would be slow too. A fast query is cheap to repeat, and repeating it keeps
+/// the addresses up to date.
 pub(super) async fn resolve_cached(
     authority: String,
     lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,

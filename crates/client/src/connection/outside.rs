@@ -55,7 +55,8 @@ pub struct Exchange {
     pub driver: JoinSet<()>,
 }
 
-/// Connection options for one request, which the caller attaches as an HTTP request extension.
+/// Says how to reach the server for one HTTP request: which proxy to use, if any, and which name to
+/// expect in the server's TLS certificate. The caller attaches this to the request as an extension.
 #[derive(Clone, Debug, Default)]
 pub struct Route {
     pub skips_proxy: bool,

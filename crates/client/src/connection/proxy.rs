@@ -97,7 +97,8 @@ impl fmt::Debug for Proxies {
     }
 }
 
-/// True if an agent at `host` is reached without a proxy. `host` has no brackets.
+/// Returns true if connections to `host` and `port` bypass the proxy. `excluded` is the value of
+/// `NO_PROXY`. If `host` is an IPv6 address, pass it as `::1`, not as `[::1]`.
 fn is_excluded(excluded: &str, host: &str, port: u16) -> bool {
     let host = host.trim_end_matches('.').to_lowercase();
     let ip = host.parse::<IpAddr>().ok();

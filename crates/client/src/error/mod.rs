@@ -40,7 +40,8 @@ pub enum Error {
     Invalid(String),
     /// The key of a lock already exists, and is not marked as a lock.
     LockConflict(String),
-    /// The session ended, or could not be confirmed in time.
+    /// The session with this id has ended. This error is also returned if no renewal has succeeded
+    /// for so long that the client must assume that the session has ended.
     SessionLost(String),
     /// No instance of a service can take a request now.
     NoInstance { service: String, cause: String },

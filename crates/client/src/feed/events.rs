@@ -58,9 +58,12 @@ impl<S> Default for EventReader<S> {
 impl<S: EventStream> EventReader<S> {
     /// Waits for the next event. This is cancel safe: dropping the future does not lose an event.
     ///
-    /// `open` starts a stream after the given id, or with a snapshot if the id is empty. `pause`
-    /// receives the number of earlier consecutive failures, and returns the delay before the next
-    /// stream is opened.
+    /// If no stream is open, this calls `open` with the id of the last event that was received.
+    /// `open` must start a stream that continues after that event. If the id is empty, the stream
+    /// must begin with a snapshot of the current data.
+    ///
+    /// After an error, this calls `pause` to get the delay before it reconnects. The argument is
+    /// the number of errors in a row that came before this one.
     ///
     /// # Errors
     /// If the stream cannot be opened, breaks, stays silent, or reports an error.

@@ -34,7 +34,9 @@ pub fn is_clean(path: &str) -> bool {
     true
 }
 
-/// Converts a request for a key into an equivalent transaction.
+/// Converts a request to the KV endpoint into an equivalent transaction. This is needed for keys
+/// such as `a//b`, which the agent would change when it normalises the URL path. A transaction
+/// carries the key in its body instead.
 ///
 /// # Errors
 /// Returns [`Error::Invalid`] if the request has no equivalent. Only requests for keys can be

@@ -37,8 +37,11 @@ pub(super) enum Holder {
 }
 
 impl LockWaiter {
-    /// Returns the next read, or `None` if `time_left` is zero. A non-blocking read, such as the
-    /// first one, is made even then.
+    /// Returns the parameters for the next read of the lock's key, or `None` if the time to wait
+    /// for the lock has run out.
+    ///
+    /// If we do not know the key's current state, as at the start, this returns a non-blocking read
+    /// even if `time_left` is zero. That lets a program with a timeout of zero acquire a free lock.
     pub(super) fn next_query(&self, time_left: Duration) -> Option<KeyQuery> {
         let needs_current_state = self.index == 0;
         if needs_current_state {

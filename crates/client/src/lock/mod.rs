@@ -182,10 +182,12 @@ impl Lock {
         let any_index = 1;
         let blocking_query = Kv(&self.transport).get(&self.key).after(any_index).call;
         if !exact::is_clean(&blocking_query.path) {
-            // The lock's key cannot be put into a URL, as is the case with `a//b`. The client reads
-            // such a key through `/v1/txn`, which does not support blocking queries. So the call
-            // below, which converts our blocking query into a transaction, is certain to fail. Its
-            // error tells the caller why the key cannot be used for a lock.
+            // The holder of a lock watches its key with a blocking query. But this key cannot be
+            // put into a URL, as is the case with `a//b`. The client reads such a key through
+            // `/v1/txn`, which does not support blocking queries.
+            //
+            // So the key must be refused. Converting a sample blocking query into a transaction
+            // always fails, and we do it only to get the error that explains the problem.
             exact::transaction(&blocking_query)?;
         }
         Ok(())
@@ -276,8 +278,10 @@ impl Lock {
             return Ok(Attempt::Held { sent_at });
         }
         waiter.refused();
-        // The pause prevents a busy loop. If the key does not exist, its index may rise with every
-        // unrelated write, so the next blocking query could return at once.
+        // The servers have refused us the lock, so pause before the next attempt. The blocking
+        // query on the key does not always prevent a busy loop. The key may have been deleted with
+        // its holder's session, and a query for a missing key may return after every unrelated
+        // write.
         sleep(REFUSED_PAUSE).await;
         Ok(Attempt::NotHeld)
     }
@@ -339,8 +343,9 @@ impl LockGuard {
     /// Returns true if another program may hold the lock by now. Check this before a change that
     /// only the holder may make.
     ///
-    /// The result is accurate even right after the program or its machine was suspended. In that
-    /// situation, [`LockGuard::lost`] returns a moment late.
+    /// This method reads the clock, so it is accurate even right after the program or its machine
+    /// was suspended. In contrast, [`LockGuard::lost`] depends on a timer, which may fire a moment
+    /// after the program has resumed.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -358,9 +363,12 @@ impl LockGuard {
         self.session.alive.lease_end()
     }
 
-    /// Waits until the lock must be considered lost. That happens when the session ends, or when
-    /// renewals have failed for so long that the lock-delay may be about to run out. The holder
-    /// must then stop its work and drop the guard, so that the next holder can start.
+    /// Waits until the lock must be considered lost. The holder must then stop its work and drop
+    /// the guard, so that the next holder can start.
+    ///
+    /// The lock is lost when its session ends. It also counts as lost if no renewal has succeeded
+    /// for almost the session's lock-delay. The session could have ended unnoticed right after the
+    /// last renewal, and another program could then take the lock once the lock-delay has passed.
     ///
     /// ```no_run
     /// # use tribune_client::*;

@@ -25,7 +25,8 @@ pub(super) struct LockSession {
     pub(super) lock: Lock,
     /// Renews the session in the background, and reports when it is lost.
     pub(super) alive: KeepAlive,
-    /// Runs the cleanup after a drop, which may happen outside the runtime.
+    /// When this `LockSession` is dropped, it spawns a task on this runtime to destroy the session.
+    /// The handle is stored because the drop may happen on a thread that has no Tokio runtime.
     runtime: Handle,
     /// True once the session is destroyed, so that a drop has nothing to clean up.
     has_ended: bool,
@@ -83,10 +84,11 @@ impl LockSession {
     /// at `sent`. From then on, the key is watched, and the lock is reported as lost if the session
     /// stops holding it.
     ///
-    /// If the lock is lost, a background task destroys the session a little later, even if the
-    /// program keeps its `LockGuard`. The program may still be working at that point, so the task
-    /// deliberately does not release the key first. If the session still holds the key, destroying
-    /// it then triggers the lock-delay, which keeps other programs out for a while.
+    /// The lock is also reported as lost if renewals fail for too long, although the session may
+    /// then still hold the key on the servers. So a little after any loss, a background task
+    /// destroys the session, even if the program keeps its `LockGuard`. The program may still be
+    /// working, so the task deliberately does not release the key first. Destroying a session that
+    /// holds a key starts the lock-delay, which keeps other programs out for a while.
     ///
     /// Dropping the `LockSession` shows that the program has stopped working. That cancels the
     /// task, and starts a different cleanup, which releases the key before it destroys the session.
@@ -176,10 +178,11 @@ async fn release_key(lock: &Lock, session: &str, time_max: Duration) -> Result<b
         .await
 }
 
-/// Releases a key that the session still holds, and recovers from a transient error.
+/// Releases the lock's key, and recovers if that request fails with a transient error.
 ///
-/// A server may time out a slow write that later succeeds, so the key is watched to learn the
-/// outcome. The write may also have been dropped, as in an election, so it is retried meanwhile.
+/// After such an error, we do not know whether the release will take effect. It may only be slow,
+/// or it may have been dropped in an election. So we do two things concurrently: we watch the key
+/// to see whether it becomes free, and we send the release again.
 async fn release_key_with_retries(
     lock: &Lock,
     session: &str,
@@ -300,14 +303,15 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How long to keep retrying a request to destroy a session. After this time, the servers have
 /// expired the session themselves, unless they are down too.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
-/// How long to wait after a lock is lost before destroying its session in the background. Most
-/// programs drop their `LockGuard` within this time, which releases the lock without a lock-delay.
+/// After this client has reported a lock as lost, it waits this long before it destroys the lock's
+/// session. That gives the program time to stop its work and drop its `LockGuard`. If the session
+/// still holds the key on the servers, the drop releases it, which spares the next holder the
+/// lock-delay.
 ///
 /// This must be longer than one second, which is how long `tribune lock` gives its child process to
-/// stop after losing the lock. Suppose that the lock was lost because its key was deleted. There is
-/// no lock-delay in that case, so the next holder only waits for our session to end. If we
-/// destroyed the session sooner, the next holder could start its work while our child process was
-/// still running.
+/// stop after losing the lock. If someone deletes the lock's key, no lock-delay applies. Another
+/// `tribune lock` therefore waits for our session to end, and takes that as the sign that our child
+/// process has stopped.
 const STOP_TIME: Duration = Duration::from_secs(2);
 /// The `wait` time of the blocking query with which a lock's holder watches the key. It is short,
 /// so that a dead connection is noticed soon.

@@ -17,9 +17,9 @@ pub(crate) struct Lease {
     ttl: Duration,
     /// How long the lease stays valid after the session was confirmed to be alive.
     span: Duration,
-    /// How long the program may rely on the session after a renewal, if the session has no
-    /// lock-delay or only a negligible one. For other sessions, that time is derived from the
-    /// lock-delay.
+    /// The value to use for `span` if the session has no lock-delay, or only a negligible one.
+    /// Normally `span` is a little shorter than the lock-delay, because nobody else can take the
+    /// session's locks during that time, even if the session has ended.
     span_without_delay: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
@@ -32,8 +32,9 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// Creates the lease of a session that does not hold a lock yet. The caller calls
-    /// [`Lease::confirmed`] when the session acquires one.
+    /// Starts to track how long this client may assume that a newly created session is alive. That
+    /// period (the lease) begins at `now`. Each successful renewal extends it, and so does any
+    /// other response that the caller reports with [`Lease::confirmed`].
     pub(crate) fn new(now: Duration, ttl: Duration, lock_delay: Duration) -> Lease {
         let span_without_delay = SPAN_WITHOUT_DELAY;
         let span = lease_span(ttl, lock_delay, span_without_delay);
@@ -48,11 +49,13 @@ impl Lease {
         }
     }
 
-    /// Creates the lease for a session whose lock-delay is not known yet.
+    /// Starts to track how long this client may assume that a session is alive, for a session whose
+    /// lock-delay is not known yet.
     ///
-    /// The length of a lease is derived from the lock-delay, so the default lock-delay is assumed
-    /// until the first renewal reports the real one. If the session turns out to have no
-    /// lock-delay, the lease lasts for the session's TTL.
+    /// That period is normally a little shorter than the lock-delay, because nobody else can take
+    /// the session's locks during that time. So we assume the default lock-delay until the first
+    /// renewal reports the real one. If the session turns out to have no lock-delay, the period is
+    /// the session's TTL.
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
         let span_without_delay = ttl.max(SPAN_WITHOUT_DELAY);
         Lease {
@@ -81,7 +84,10 @@ impl Lease {
         self.next_renewal_at = now + self.span / RENEWALS;
     }
 
-    /// Extends the lease after a successful renewal, which reported the session's `lock_delay`.
+    /// Records that a renewal of the session, which was sent at `sent_at`, has succeeded. This
+    /// extends the time for which the session's locks can be relied on. `lock_delay` comes from the
+    /// response, and determines by how much: nobody else can take the locks of an ended session
+    /// until that delay has passed.
     pub(crate) fn renewed(&mut self, now: Duration, sent_at: Duration, lock_delay: Duration) {
         self.confirmed(now, sent_at);
         self.span = lease_span(self.ttl, lock_delay, self.span_without_delay);
@@ -101,11 +107,13 @@ impl Lease {
     }
 }
 
-/// Returns how long a program may rely on its session's locks after a successful renewal.
+/// Returns how long a program may rely on its session's locks after a successful renewal. The
+/// result never exceeds the TTL, if there is one.
 ///
 /// Even if the session is invalidated right after the renewal, nobody else can acquire its locks
-/// during the lock-delay. So the result is slightly less than the lock-delay, or `without_delay` if
-/// the lock-delay is negligible. It never exceeds the TTL, if there is one.
+/// during the lock-delay. So the result is slightly less than the lock-delay. If the lock-delay is
+/// negligible, no period is completely safe, and we use `without_delay`, a compromise that the
+/// caller has chosen.
 fn lease_span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> Duration {
     let lock_delay = lock_delay.min(LOCK_DELAY_MAX);
     let safe_span = if lock_delay < LOCK_DELAY_MIN {
@@ -122,13 +130,17 @@ fn lease_span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> D
     }
 }
 
-/// How many renewals are sent within the time for which one successful renewal is trusted. With
-/// three, two of them may get lost.
+/// After a successful renewal of a session, this client assumes for a limited time that the session
+/// is alive. It sends this many renewals during that time, so that a lost request does not make it
+/// give up the session.
 pub(crate) const RENEWALS: u32 = 3;
 pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
 /// A lock-delay below this value is treated as no delay. Programs set a tiny value when they want
-/// to disable the delay. This client renews a session several times per lock-delay, which would be
-/// impractical for so short a period.
+/// to disable the delay.
+///
+/// After a renewal, a session's locks are safe only for the length of the lock-delay, so this
+/// client normally renews the session several times within that period. With a tiny lock-delay, it
+/// would flood the agent with renewals.
 const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
 /// The servers limit every lock-delay to this value.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
@@ -140,9 +152,8 @@ const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// the session's node. Gossip needs two seconds to detect a failed node. By then, the program
 /// already regards its locks as lost.
 ///
-/// Only the sessions that this client creates for locks are sure to get this protection. If the
-/// program has created the session itself, `Lease::of_unknown` uses the session's TTL or this
-/// value, whichever is longer.
+/// This value applies to the sessions that this client creates for its own locks. For other
+/// sessions, see `Lease::of_unknown`.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 /// How soon a failed renewal is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

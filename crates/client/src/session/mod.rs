@@ -129,7 +129,8 @@ pub struct KeepAlive {
     transport: Transport,
     id: String,
     lease: SharedLease,
-    /// Becomes true as soon as a task that was started with `lose_after` ends.
+    /// Becomes true when a background task finds that the session has ended, or must be assumed to
+    /// have ended.
     lost: watch::Sender<bool>,
     /// The background tasks. Dropping the set cancels them.
     tasks: JoinSet<()>,
@@ -157,7 +158,9 @@ impl KeepAlive {
         session
     }
 
-    /// Runs `watched` in the background, and marks the session as lost when it completes.
+    /// Adds a way to detect that the session is lost. `watched` must be a future that completes
+    /// only when the session or its lock cannot be relied on anymore. It runs in a background task,
+    /// which marks the session as lost when the future completes.
     pub(crate) fn lose_after(&mut self, watched: impl Future<Output = ()> + Send + 'static) {
         let guard = LossGuard(self.lost.clone());
         let task = async move {
@@ -215,11 +218,16 @@ impl KeepAlive {
         self.lease.lock().end()
     }
 
-    /// Waits until the session counts as lost. That happens when it ends, or when no renewal has
-    /// succeeded for almost its lock-delay. If the TTL is shorter than that, the TTL is the limit.
+    /// Waits until the session counts as lost, which means that the program must stop relying on
+    /// the session's locks.
     ///
-    /// Renewals continue until this value is dropped, so a session that still exists when the agent
-    /// comes back stays alive.
+    /// That happens when the session ends. It also happens when no renewal has succeeded for almost
+    /// the lock-delay, or for the TTL if that is shorter. The session could have ended unnoticed in
+    /// that time, and another program could be about to take its locks.
+    ///
+    /// A session that counts as lost may still exist on the servers, for example if the agent was
+    /// only unreachable for a while. Renewals continue until this value is dropped, and keep such a
+    /// session from expiring.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -299,9 +307,9 @@ async fn renew(transport: Transport, id: String, lease: SharedLease) {
     let mut in_flight = FuturesUnordered::new();
     loop {
         let due_at = lease.lock().next_renewal();
-        // Allow at most `RENEWALS` unanswered renewal requests at a time. That is how many we send
-        // during the time for which one successful renewal is trusted. If all of them are still
-        // unanswered, the session is about to be reported as lost anyway.
+        // Limit the number of unanswered renewal requests, so that they do not pile up while the
+        // agent hangs. Sending more would not help. If `RENEWALS` requests in a row get no answer,
+        // so much time has passed that we are about to report the session as lost anyway.
         let may_send_another = in_flight.len() < RENEWALS as usize;
         // Send a renewal when it is due, or handle the response to an earlier one.
         tokio::select! {
@@ -328,6 +336,7 @@ fn may_still_be_alive(error: &Error) -> bool {
     error.is_transient() || error.status().is_some_and(|status| status >= 500)
 }
 
-/// The timeout of one renewal, which is longer than an election takes. The next renewal does not
-/// wait for it, because several can be in flight at once.
+/// The timeout of one request to renew a session. It is longer than a leader election takes. A
+/// request that hangs for this long does not delay later renewals, because several requests can be
+/// in flight at once.
 const RENEWAL_TIME_MAX: Duration = Duration::from_secs(5);

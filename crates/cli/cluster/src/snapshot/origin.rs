@@ -35,8 +35,9 @@ pub(super) fn check(
     let Ok(datacenters) = runtime.block_on(client.catalog().datacenters().into_future()) else {
         return Ok(false);
     };
-    // The agent lists its own datacenter first. If that is the only one, the snapshot cannot be
-    // from another running datacenter, so there is nothing to warn about.
+    // We want to warn if the snapshot comes from another datacenter that is still running. That is
+    // impossible if the agent knows only one datacenter, so return early. The agent lists its own
+    // datacenter first.
     let [local, _another, ..] = datacenters.as_slice() else {
         return Ok(false);
     };

@@ -12,8 +12,9 @@ use tribune_sorted::SortedSet;
 /// How many rows of each kind are shown. `snapshot diff` lists all of them.
 const ROWS_SHOWN_MAX: usize = 20;
 
-/// Prints how the snapshot in `file` differs from the cluster, except for the rows that a restore
-/// would leave as they are.
+/// Prints the rows that would change if the snapshot in `file` were restored into the cluster. Some
+/// rows differ but are not printed, because a restore leaves them alone. A key that a session has
+/// locked is an example.
 pub(super) fn show(
     console: &mut Console,
     flags: &Parsed,

@@ -235,8 +235,11 @@ fn compare_with_cluster(
 
 const NOT_CHECKED: &str = "Permissions and tokens were not checked";
 
-/// Asks the cluster what a restore would do, and prints the answer. Returns `None` if the agent is
-/// unreachable or too old, because a dry run is still useful for checking the file.
+/// Asks the cluster what a restore would do, and prints the answer.
+///
+/// If the agent is unreachable or too old to answer, this prints a warning and returns `None`. That
+/// is not an error, because `-dry-run` should be able to check a snapshot file without the
+/// cluster's help.
 fn dry_run_on_cluster(
     console: &mut Console,
     flags: &Parsed,

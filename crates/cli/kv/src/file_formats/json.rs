@@ -3,9 +3,13 @@
 //!
 //! Source: the documentation of `System.Text.Json`, "How to allow some kinds of invalid JSON".
 
-/// Replaces comments and trailing commas with spaces, so that errors keep their positions. A
-/// trailing comma is also the most common typo, so it is accepted only if the file seems meant for
-/// a lenient parser: it is a settings file, or it has a comment.
+/// Turns JSON that may have comments and trailing commas into strict JSON. Both are replaced with
+/// spaces, so that the positions in error messages stay correct.
+///
+/// In ordinary JSON, a trailing comma is a typo, and must stay in the text so that the parser
+/// reports it. We remove trailing commas only if the file seems to be written for a lenient parser,
+/// such as that of .NET. We assume so if the file contains a comment, which strict JSON forbids, or
+/// if `is_settings` says that it has a name like `appsettings.json`.
 pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
     let mut bytes = text.as_bytes().to_vec();
     let mut at = 0;

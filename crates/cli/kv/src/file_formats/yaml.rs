@@ -61,7 +61,8 @@ fn has_content(document: &Leaves) -> bool {
 
 struct Reader<I> {
     events: I,
-    /// The leaves of each node that has an anchor, by the anchor's id.
+    /// The contents of each YAML node that has an anchor (`&name`), by the anchor's id. An alias
+    /// (`*name`) later in the file is expanded from this map.
     anchors: HashMap<usize, Leaves>,
     anchors_bytes: usize,
 }

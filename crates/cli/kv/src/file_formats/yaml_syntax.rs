@@ -13,12 +13,15 @@ use std::collections::{BTreeSet, HashSet};
 use granit_parser::{ErrorKind, Event, ScanError, StructureStyle, options};
 use tribune_yaml::Parser;
 
-/// When the parser hits a harmless syntax error, the text is fixed and parsed again. Every file is
-/// allowed at least this many fixes. A longer file is allowed one fix per line, within the limit of
-/// [`PARSED_BYTES_MAX`].
+/// The number of repairs that every YAML file is allowed, whatever its size. A repair rewrites
+/// syntax that libyaml accepts but our parser rejects, such as a comment with no space before it.
+///
+/// A file with more lines than this is allowed one repair per line. But the whole file is parsed
+/// again after each repair, so [`PARSED_BYTES_MAX`] may lower that allowance.
 const REPAIRS_MIN: usize = 256;
-/// Limits the total bytes parsed for one file. A file may be parsed many times, because parsing
-/// starts over whenever the text is rewritten to get past a harmless syntax error.
+/// Limits the total bytes that are parsed for one YAML file. Our parser rejects some syntax that
+/// libyaml accepts. `ValidYaml::new` rewrites one such place at a time, and parses the whole file
+/// again after each rewrite, which could take very long for a large file.
 const PARSED_BYTES_MAX: usize = 128 << 20;
 /// The deepest nesting of maps and lists that the parser accepts. This bounds its memory use.
 const NESTING_MAX: usize = 10_000;
@@ -69,7 +72,9 @@ impl ValidYaml<'_> {
         })
     }
 
-    /// Returns the original of `character` if it is a placeholder, and otherwise `character`.
+    /// Before parsing, characters that the YAML parser rejects were replaced with placeholders. If
+    /// `character` is one of those placeholders, this returns the character that it stands for. Any
+    /// other character is returned unchanged.
     fn restore(&self, character: char) -> char {
         if self.masks.contains(&character) {
             unmask(character)
@@ -160,7 +165,8 @@ fn without_tabs_in_brackets(text: &str) -> Option<String> {
     if !text.contains('\t') {
         return None;
     }
-    // To find the brackets, parse a copy in which every tab is a space.
+    // We need the parser to tell us which lines are inside `[...]` or `{...}`, but it rejects
+    // `text` because of the tabs. So parse a copy in which every tab is a space.
     let without_any_tabs = text.replace('\t', " ");
     let in_brackets = lines_in_brackets(&ValidYaml::new(&without_any_tabs).ok()?);
     let mut changed = String::new();

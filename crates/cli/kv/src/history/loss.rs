@@ -15,7 +15,9 @@ use tribune_client::raw;
 
 use crate::requests::{KV, Requests, decode};
 
-/// An old value also counts as lost if a lower age limit would delete it within this time.
+/// The command warns the user if a new limit on the age of the KV history would delete old values.
+/// It looks this far into the future, so that it also warns about values that would be deleted a
+/// moment later.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// The most entries of key history that the servers return in one response.
 const PAGE_VERSIONS: usize = PUSH_KEYS_MAX;
@@ -110,8 +112,9 @@ fn search_history(
         // This closure returns true if those limits would delete `version`, an old version of a
         // key.
         //
-        // A version without a timestamp is not affected. The history has already dropped the record
-        // of its change and kept only the value, and the limits apply only to recorded changes.
+        // The limits apply to the history's list of changes. A version without a timestamp is not
+        // in that list. The history knows it only as the value that a later change has overwritten.
+        // So skip such a version.
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
             return false;
         };
@@ -171,9 +174,10 @@ fn has_version(
         let first_index = versions.first()?.index;
         let last_index = versions.last()?.index;
         if first_index == last_index {
-            // A single write changed so many keys that it fills the whole page, and the rest of its
-            // keys cannot be requested. Check only the keys on this page, and continue with older
-            // writes.
+            // We are reading the KV history in pages, newest first, and can only ask for the
+            // versions before a given index. Here a single write has changed so many keys that its
+            // versions fill the whole page. They all share one index, so we cannot ask for those
+            // that did not fit. Note that we may have missed some, and continue with older writes.
             may_have_skipped = true;
             before = last_index;
         } else {

@@ -21,8 +21,9 @@ const BURST_KEPT: usize = 5;
 /// How many of the newest history entries are read in order to add warnings to a command's output.
 /// The command warns if the history has gaps, or if the user is about to undo an earlier `kv undo`.
 const RECENT_MAX: usize = 100;
-/// The most changes that `further_back` walks back through when it looks for an older index to
-/// suggest to the user.
+/// If a user runs `kv undo` twice, the second undo only reverts the first. `further_back` then
+/// searches the history for an older state of the keys, to suggest that the user restores that one
+/// instead. It gives up after this many changes.
 const STEPS_BACK_MAX: usize = 16;
 
 /// The history of a key or a prefix.
@@ -62,10 +63,10 @@ impl KeyHistory<'_> {
         let (what, restored_index) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
-            // The newest change was made by `kv undo` without `-index`, so it reverted the
-            // second-newest change. Work out which state it restored: the keys as they were one
-            // index before that second-newest change. We need that index in order to suggest an
-            // even older state to the user.
+            // The user is about to revert an earlier `kv undo`, but probably wants an older state
+            // of the keys. To suggest one, we need to know which state the earlier undo restored.
+            // That undo had no `-index`, so it restored the state from just before the
+            // second-newest change.
             ("was an undo", self.index_before_change(last.index - 1))
         } else if last.reason.is_empty() {
             // `kv undo` always records a reason, so a change without one is not an undo.
@@ -106,10 +107,11 @@ impl KeyHistory<'_> {
     fn further_back(&self, index: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
-            // The search below suggests an index for `kv undo -index` only if the keys at that
-            // index differ from the states that the user has already seen. If we cannot fetch the
-            // diff, assume that they differ. Otherwise failing requests would rule out every index,
-            // and the user would get no suggestion.
+            // This closure returns true if the keys at index `from` differ from those at index
+            // `to`. It is used to avoid suggesting an index for `kv undo -index` that would restore
+            // nothing new. If the request for the diff fails, assume that the keys differ.
+            // Otherwise failing requests would rule out every index, and the user would get no
+            // suggestion.
             changes.map_or(true, |changes| !changes.is_empty())
         };
         let before_undo = undo_index - 1;
@@ -160,10 +162,11 @@ impl KeyHistory<'_> {
         // The versions are sorted newest first, so each one has replaced the next in the list.
         let mut replacements = versions.iter().zip(versions.iter().skip(1));
         let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
-        // We are testing whether the newest change has restored an earlier state, as an undo would.
-        // One key had its current value once before, until the write `replacement` changed it. The
-        // restored state could therefore be the one just before that write. Compare all keys at
-        // that index with their current values, and return the index if nothing differs.
+        // We want to know whether the newest change was an undo, which puts all keys back into an
+        // earlier state. We have found that `key` had its current value once before, until the
+        // write `replacement` changed it. So an undo may have restored the state just before that
+        // write. Compare all keys in that state with their current values, and return the state's
+        // index if nothing differs.
         let index = replacement.index - 1;
         let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
         differences.is_empty().then_some(index)
@@ -186,18 +189,17 @@ fn index_in_undo_reason(reason: &str) -> Option<u64> {
     reason.strip_prefix(UNDO_TO_INDEX_REASON)?.parse().ok()
 }
 
-/// Returns the previous version of the same key, if the history has dropped the changes between it
-/// and `version`. The history normally drops its oldest entries first. A gap in the middle
-/// therefore means a burst: a rapid series of changes, of which only the first and the last few are
-/// kept.
+/// When a key is written many times in quick succession (a burst), the servers keep only the first
+/// write and the last few in the key's history. If `version` comes right after the dropped writes,
+/// this returns the version of the same key that comes right before them. Otherwise it returns
+/// `None`.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    // `version` is one version of a KV key. When the history shortens a rapid series of writes to a
-    // key, it drops the records between the first write and the last few. The first version after
-    // the resulting gap keeps its value, but loses its record and thus its timestamp. So a version
-    // that has a timestamp does not follow a gap.
+    // We are testing whether the history has dropped the writes just before `version`. In that case
+    // `version` has no timestamp, because its own write was dropped too. The history knows its
+    // value only because the next write, which it has kept, stores the value that it overwrote.
     if version.time.is_some() {
         return None;
     }
@@ -206,12 +208,13 @@ pub(super) fn burst_start<'a>(
         .find(|other| other.index < version.index && other.key == version.key)
 }
 
-/// Returns a message for each place where the history has dropped some values of a key. That
-/// happens when a key is written many times in quick succession (a burst), because only the first
-/// and the last few of those writes are kept.
+/// Returns warnings to print with a diff of keys, one for each place where the history lacks some
+/// values of a key. That happens when a key is written many times in quick succession (a burst),
+/// because only the first and the last few of those writes are kept.
 ///
-/// If `from` is an index, only bursts after that index are reported. If `from` is `None`, a burst
-/// is reported only if the newest write in `versions` is part of it.
+/// Only the bursts that affect the diff are reported. `from` is the index at which the diff starts.
+/// If it is `None`, the diff shows only the newest write, so only a burst that includes that write
+/// is reported.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
     // `versions` is sorted newest first. For each key, this collects the indexes of the versions
@@ -224,11 +227,13 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
         let is_in_diff = match from {
             Some(from) => version.index > from,
             None => {
-                // No start index was given, so we only report a burst (a rapid series of writes to
-                // one key) if it includes the newest write in `versions`. Test whether `version`
-                // can be part of that burst. The newest write must be to the same key. Also, at
-                // most `BURST_KEPT` versions of the key may be newer than `version`, because the
-                // history keeps only that many writes after the gap in a burst.
+                // We warn the user if the history has dropped the middle of a rapid series of
+                // writes to one key. Without a start index, the command shows only the newest
+                // write, so only a series that ends with that write matters.
+                //
+                // `version` can belong to that series only if the newest write is to the same key.
+                // Also, at most `BURST_KEPT` versions of the key may be newer than `version`,
+                // because the history keeps only that many writes from the end of a series.
                 newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
             }
         };

@@ -123,9 +123,12 @@ fn program_command(console: &Console, flags: &Parsed, words: &[String]) -> Comma
     }
 }
 
-/// Supervises the program until it ends, and stops it if the lock is `lost`. If Ctrl-C has ended
-/// the program, that interrupt is returned too. The caller must pass it on after releasing the
-/// lock.
+/// Supervises the child program until it ends, and stops it if the future `lost` reports the loss
+/// of the lock. Returns how the program ended.
+///
+/// If the user has killed the program with a Ctrl-C that this process did not receive, an
+/// `Interrupt` is returned as well. After releasing the lock, the caller must call its `pass_on`,
+/// so that a script that runs this command stops too.
 pub(super) async fn run(
     job: Job,
     signals: &mut Signals,
@@ -150,9 +153,9 @@ pub(super) async fn run(
     let mut reaping = pin!(adoption.reap_orphans(pid));
     let mut lost = pin!(lost);
     let mut is_lost = false;
-    // The time at which to send SIGKILL to the child program, or `None` if that is not planned. If
-    // we lose the lock, this time is computed anew, even if that postpones a SIGKILL that was
-    // already planned.
+    // The time at which to send SIGKILL to the child program, or `None` if that is not planned. It
+    // is set when we ask the program to stop, either because we have received a signal or because
+    // we have lost the lock.
     let mut kill_at = None;
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
@@ -227,7 +230,10 @@ async fn wait_for_end(
 ) -> (io::Result<ExitStatus>, Option<Interrupt>) {
     let status = child.wait().await;
     if processes.shares_interrupts() {
-        // The Ctrl-C that has ended the program may still be on its way to this process.
+        // A Ctrl-C signals both the child program and this process, but we may see the program exit
+        // before we see our own SIGINT. Pause briefly, so that our signal is handled first. That
+        // sets `was_signalled`, which makes us wait below for the processes that the program has
+        // started.
         sleep(POLL_INTERVAL).await;
     }
     let interrupt_to_pass_on = status
@@ -237,10 +243,10 @@ async fn wait_for_end(
     let got_unseen_interrupt = status
         .as_ref()
         .is_ok_and(|status| processes.was_interrupted(*status));
-    // The child program has exited, and its exit status suggests that the user pressed Ctrl-C. This
-    // process did not receive that signal, so it has not scheduled the usual SIGKILL. Do the
-    // equivalent here: give the processes that the program has left behind `STOP_TIME_MAX` to end,
-    // and then kill them.
+    // When this process receives a Ctrl-C, it gives the child program's processes `STOP_TIME_MAX`
+    // to end, and then kills them. But if the program is in the terminal's foreground, only the
+    // program receives the Ctrl-C, and we infer it from the exit status. Apply the same time limit
+    // in that case, to any processes that the program has left behind.
     if got_unseen_interrupt && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
         was_signalled.set(true);
         processes.send(Signal::KILL);

@@ -26,14 +26,16 @@ use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
 /// work before the lock-delay has passed.
 const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// If a lock's key was deleted, the next holder waits for the previous holder's session to end.
-/// This is the interval at which it polls that session.
+/// If a lock's key is deleted, the holder loses the lock, but may still be running the program that
+/// the lock protected. A waiting process remembers the holder's session from its last read of the
+/// key, and does not start its own program until that session has ended. This is the interval at
+/// which it polls the session.
 ///
 /// A holder also deletes the key when it releases the lock normally. The interval is short so that
 /// the wait does not slow down those ordinary handovers.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A read that waits for an index above this one returns at once.
+/// The index to pass to a blocking query in order to get the current state without waiting.
 const NO_INDEX: u64 = 0;
 
 /// The state of the key `.lock`, as one read has returned it.
@@ -60,7 +62,9 @@ impl Sighting {
 /// programs that they protect may still be running.
 #[derive(Default)]
 pub(super) struct EvictedHolders {
-    /// The result of the latest read. `None` if the key was missing, or has not been read yet.
+    /// Who held the lock when we last read its key `.lock`. If the next read shows that the key was
+    /// deleted, these are the sessions that have lost the lock. `None` if the key was missing, or
+    /// has not been read yet.
     last_sighting: Option<Sighting>,
     /// The sessions that have lost the lock. Each maps to the time by which we assume that its
     /// owner has stopped the program that ran under the lock.
@@ -73,7 +77,8 @@ impl EvictedHolders {
     pub async fn follow(&mut self, request: &LockRequest) -> Infallible {
         let mut index = NO_INDEX;
         loop {
-            // After an error, `NO_INDEX` makes the next read return at once.
+            // If the read fails, we do not know the key's current state. Reset the index, so that
+            // the next read fetches that state instead of waiting for a change.
             index = self.read(request, index).await.unwrap_or(NO_INDEX);
             let key_exists = self.last_sighting.is_some();
             let can_block = index != NO_INDEX && key_exists;
@@ -85,17 +90,21 @@ impl EvictedHolders {
         }
     }
 
-    /// Waits until everyone who lost the lock through a deletion of its key has stopped the program
-    /// that the lock protected. Call this after acquiring the lock.
+    /// Call this after acquiring the lock, and before starting the program that the lock protects.
+    ///
+    /// If the lock's key was deleted while we waited, the previous holders may still be running
+    /// their own programs. This waits until their sessions have ended, which we take as a sign that
+    /// their programs have stopped. It waits at most `EVICTION_WAIT_MAX` for each.
     pub async fn stopped(mut self, request: &LockRequest) {
         if self.last_sighting.is_some() {
-            // When a lock's key is deleted, its holder loses the lock, but may still be running its
-            // program. We must wait for that former holder before we start our own program.
+            // If the lock's key is deleted, its holder loses the lock, but may still be running the
+            // program that the lock protected. We must wait for that holder before we start our
+            // own.
             //
-            // We have watched the key while waiting for the lock, but may have missed a deletion
-            // just before we acquired it. So read the key once more. If it was deleted and created
-            // again, `read` notices the new create index, and adds the former holders to those that
-            // we wait for below.
+            // `last_sighting` says who held the lock when we last read the key. The key may have
+            // been deleted since, and created again when we acquired the lock. So read it once
+            // more. If its create index has changed, `read` adds the holders in `last_sighting` to
+            // the sessions that we wait for below.
             while self
                 .read(request, NO_INDEX)
                 .await
@@ -126,8 +135,9 @@ impl EvictedHolders {
         Ok(answer.meta.index)
     }
 
-    /// Records the result of a read. If the key is gone or has another `create_index`, it has been
-    /// deleted since the previous read, so the holders from that read count as evicted.
+    /// Records the latest state of the lock's key. If the key is gone or has a new `create_index`,
+    /// it has been deleted since we last saw it. The sessions that held the lock then have lost it,
+    /// but may still be working. They are added to `deadlines`, so that `stopped` waits for them.
     fn note(&mut self, now: Instant, sighting: Option<Sighting>) {
         self.deadlines.retain(|_, deadline| now < *deadline);
         let create_index = sighting.as_ref().map(|sighting| sighting.create_index);

@@ -88,7 +88,7 @@ enum Holding {
 }
 
 impl Holding {
-    /// Waits until the lock or the slot is lost.
+    /// Waits until this process loses its lock, or its place among the holders of a semaphore.
     async fn lost(&self, request: &LockRequest) {
         match self {
             Holding::Lock(guard) => guard.lost().await,
@@ -214,7 +214,9 @@ async fn hold_and_run(
     let released = request.release(holding).await;
     match release_message(released, &end) {
         Ok(text) => log_step(console, flags, &text),
-        // Do not return yet, because the Ctrl-C that ended the program must still be passed on.
+        // The user has killed the child program with a Ctrl-C that only the program received. Print
+        // the error instead of returning, so that we still forward the signal below. Otherwise a
+        // script that runs this command would keep going.
         Err(why) if interrupt.is_some() => console.error(&why),
         Err(why) => return Err(Failure::text(why)),
     }
@@ -343,7 +345,7 @@ impl LockRequest {
     }
 }
 
-/// What became of the key after the lock or the slot was released.
+/// The result of trying to delete the key `.lock` after releasing a lock or a semaphore.
 enum Cleanup {
     KeyDeleted,
     KeyInUse,

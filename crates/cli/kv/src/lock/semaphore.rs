@@ -44,7 +44,8 @@ struct Semaphore {
     limit: usize,
     /// The sessions that have a slot. Only the keys matter; the map is Consul's format for a set.
     holders: BTreeMap<String, bool>,
-    /// The sessions that hold a key below the prefix. A session that has ended holds none.
+    /// The sessions of all processes that hold the semaphore or are waiting for it. Each of them
+    /// announces itself by locking a key of its own, next to the key `.lock`.
     #[serde(skip)]
     contenders: BTreeSet<String>,
     /// The sessions in `holders` that are not in `contenders`, because the session has ended or its
@@ -116,8 +117,9 @@ impl Semaphore {
         self.holders.remove(session).is_some()
     }
 
-    /// Frees the slots of holders whose per-session key is gone, once their programs must have
-    /// stopped: the session has ended, and its lock-delay has passed.
+    /// Removes holders from the semaphore that have gone away without releasing it. A holder is
+    /// removed only once its session has ended and the session's lock-delay has passed. Until then,
+    /// it could still be running the program that the semaphore protects.
     async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
             // Do not free a holder's semaphore slot while its session exists, because its program
@@ -209,7 +211,8 @@ impl Slot {
         }
     }
 
-    /// The time since the machine's boot at which the slot counts as lost, unless it is renewed.
+    /// The time at which this process must assume that it has lost the semaphore, unless it renews
+    /// its session first. The time is measured from the machine's boot.
     pub fn lease_end(&self) -> Duration {
         self.session.lease_end()
     }

@@ -29,7 +29,7 @@ use tribune_os::process::{Adoption, POLL_INTERVAL, Processes, program};
 /// - the process ids of the command's other children
 pub const ARGUMENT: &str = "--lock-watchdog";
 
-// The positions of the watchdog's other command-line arguments.
+// The positions of the command-line arguments that follow `--lock-watchdog`.
 const GROUP_POSITION: usize = 2;
 const DEADLINE_POSITION: usize = 3;
 const LOCK_PROCESS_POSITION: usize = 4;
@@ -49,7 +49,8 @@ pub(super) const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// another user's process cannot be killed.
 const KILL_ROUNDS_MAX: usize = 20;
 
-/// The handle by which `lock` talks to its watchdog.
+/// A handle to the watchdog, a helper process of the `lock` command. If the command is paused or
+/// killed, it cannot renew its lock, and the watchdog kills the program that runs under the lock.
 pub(super) struct Watchdog {
     process: Child,
     connection: UnixStream,
@@ -152,8 +153,10 @@ fn argument<T: std::str::FromStr>(position: usize) -> Option<T> {
     std::env::args_os().nth(position)?.to_str()?.parse().ok()
 }
 
-/// Reads deadlines from standard input, and kills the program once the last one has passed or the
-/// input is closed.
+/// The main loop of the watchdog process. It kills the program that runs under a lock, in the
+/// process group `group`, when `deadline` passes. The `lock` command postpones the deadline after
+/// each renewal of the lock, by writing a new one to our standard input. If that input is closed,
+/// the command has died, and the program is killed as well.
 async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -> io::Result<()> {
     // A service manager may send a signal such as SIGTERM to every process of a service. The `lock`
     // command handles it, and the watchdog must survive it. Installing handlers and never reading

@@ -175,10 +175,12 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else if !flags.bool("dry-run") {
         let question = format!("Write {}?", count(edits.len(), "key"));
         confirm(console, flags, &question)?;
-        // Normally the write fails if someone else changes any key below the prefix meanwhile. With
-        // `-yes` and without `-delete` that is too strict: no user has reviewed the diff, and keys
-        // without a file in the directory are left alone anyway. A concurrent change to one of
-        // those keys is then tolerated.
+        // Normally the write fails if someone else has changed any key below the prefix since we
+        // read the keys, because the diff that the user has confirmed is then outdated.
+        //
+        // With `-yes`, nobody has confirmed a diff. Without `-delete`, we write only the keys for
+        // which there is a local file. If both apply, changes to the remaining keys cannot matter,
+        // and should not make the write fail.
         let tolerates_other_changes = flags.bool("yes") && !deletes;
         let edits_for_all_files = || {
             values
@@ -229,8 +231,9 @@ fn push_params(flags: &Parsed) -> Params {
     query
 }
 
-/// Lets the servers reject `edits` before the user is asked to confirm them. Returns false if the
-/// servers are too old to support dry runs.
+/// Asks the servers to validate `edits` without writing them, so that the user is not asked to
+/// confirm a write that the servers would refuse. Returns false if the servers are too old to
+/// support dry runs.
 fn dry_run(
     flags: &Parsed,
     requests: &Requests,
@@ -339,7 +342,9 @@ fn check_wait(flags: &Parsed) -> Result<(), Failure> {
     applied::timeout(flags).map(drop)
 }
 
-/// Waits until the nodes have applied the write `written`, or the current keys if it is `None`.
+/// Some nodes copy the keys below `prefix` into local files, or pass them to a program. This waits
+/// until all of those nodes have the values from the write `written`. If `written` is `None`, it
+/// waits until they have the newest values.
 fn wait_for_nodes(
     console: &mut Console,
     flags: &Parsed,
@@ -355,10 +360,12 @@ fn wait_for_nodes(
 }
 
 /// Writes `edits` atomically. If `query` has a `cas` parameter, the write fails when someone else
-/// has changed a key below `prefix` in the meantime.
+/// has changed any key below `prefix` in the meantime.
 ///
-/// If `fallback` is given, that conflict causes one retry without `cas`. The retry sends the list
-/// of edits that `fallback` builds.
+/// A caller that cares only about the keys for its own files passes `fallback`, which builds an
+/// edit for every file, even an unchanged one. After a conflict, the write is retried once with
+/// those edits and without `cas`. Each edit carries the index at which its key was last modified,
+/// so the retry still fails if one of those keys has changed.
 fn send(
     requests: &Requests,
     prefix: &str,
@@ -398,14 +405,18 @@ fn refuse_sweeping_delete(prefix: &str, root: &Path, has_files: bool) -> Result<
     ))))
 }
 
-/// `why` may have several lines, so any names in it must already be escaped.
+/// Builds the error for a push that was abandoned before it wrote anything. `why` is printed as it
+/// is, so the caller must escape control characters in any key or file name that it contains.
 fn nothing_written(why: &str) -> Failure {
     Failure::multiline(format!("Error! {why}\nNothing was written"))
 }
 
 /// Reads the keys below `prefix` again, and fails if they differ from `values`, the contents of the
-/// pushed directory. This detects a later write by someone else. The servers cannot check it,
-/// because `kv push` sends them only the keys that it changes.
+/// directory that `kv push` has uploaded. A difference means that someone else has changed a key
+/// since the upload.
+///
+/// We cannot leave this comparison to the servers. `kv push` has sent them only the files that had
+/// changed, so they do not know the whole directory.
 fn require_values(
     requests: &Requests,
     prefix: &str,

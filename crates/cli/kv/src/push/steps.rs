@@ -195,9 +195,11 @@ fn report_end(
     let what = match rollout.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
-        // The new values have been written for all nodes, so print which nodes have applied them.
-        // `applied::wait` normally also checks whether a later write has overwritten the values.
-        // The servers have already checked that. Setting `keys` to 0 below turns the check off.
+        // The rollout has succeeded, so print which nodes have applied the new values.
+        //
+        // Given the number of keys in a write, `applied::wait` would fail if fewer keys than that
+        // still had the written values. We do not need that check, because the servers fail a
+        // rollout whose keys are overwritten while it runs. So pass 0 as the number of keys.
         _ => {
             let written = Some(Written {
                 index: rollout.written,

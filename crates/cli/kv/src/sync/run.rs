@@ -72,7 +72,9 @@ exit code.
 /// Source: the manual page execve(2).
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
 const ENDING_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
-/// The wait after SIGKILL has a limit, because the signal does not reach another user's process.
+/// How long to wait for the child program's processes to end after sending them SIGKILL. The wait
+/// needs a limit, because the program may have started a process as another user, for example with
+/// `sudo`, and we cannot kill that process.
 const KILL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Why the program cannot get the newest keys.
@@ -112,7 +114,8 @@ struct Ending {
 }
 
 impl Ending {
-    /// An ending that is not caused by a failure of the child program.
+    /// The `run` command exits with `result`, for a reason other than a failure of the child
+    /// program.
     fn without_program_failure(result: Result<(), Failure>) -> Ending {
         Ending {
             result,
@@ -146,14 +149,16 @@ struct Runner<'a> {
     /// program of a change with the signal from `-signal`.
     variables: Files,
     /// For each prefix, the names of the KV keys from which `variables` was computed, and the
-    /// cluster that they came from. If one of these keys disappears although nobody deleted it, the
-    /// cluster has lost data.
+    /// cluster that they came from. If a key disappears, `keys_to_hold` uses this to tell a
+    /// deletion from a cluster that was rebuilt without its data. In the second case, the child
+    /// program keeps its old variables.
     held: HashMap<String, HeldKeys>,
     /// True during the first `-interval` after the child program starts. Bad KV values may make the
     /// program exit at once, so they are reported to the agent as applied only after this time.
     is_on_trial: bool,
-    /// A Ctrl-C that has killed the child program without reaching this process. It is forwarded to
-    /// the calling script or pipeline, once the final status has been sent to the agent.
+    /// Set if the user has killed the child program with Ctrl-C. The terminal sends that signal
+    /// only to the program in its foreground, so a script that runs this command has not received
+    /// it. We forward the signal to the script just before we exit.
     interrupt: Option<Interrupt>,
 }
 
@@ -217,7 +222,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 impl Runner<'_> {
-    /// Returns the statuses to send to the agent. With `-once`, there are none.
+    /// Returns the reports that tell the agent which values of the KV keys the child program is
+    /// running with. With `-once`, the program does not follow changes to the keys, so nothing is
+    /// reported.
     fn reported(&self) -> Vec<SyncStatus> {
         if self.flags.bool("once") {
             Vec::new()
@@ -238,13 +245,14 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return Ending::without_program_failure(Err(failure)),
         };
-        // After we start the child program or notify it of a change, we pause for `interval`. This
+        // After we start the child program or notify it of a change, we ignore further changes of
+        // the keys for `interval`, so that frequent writes do not restart it constantly. This
         // variable holds the end of that pause.
         //
-        // Two things happen when the pause ends, and the `select!` below keeps them in this order.
-        // First, if a newly started program is still running, we tell the agent that the program
-        // runs successfully with its version of the KV keys. Then we handle the next change of the
-        // keys.
+        // If a newly started program is still running when the pause ends, we tell the agent that
+        // the program works with its values. The `select!` below does that before it handles the
+        // next change. Otherwise a steady stream of changes could keep us from ever reporting
+        // success.
         let mut next_update_at = Instant::now();
         // True once the program was told to stop, by a forwarded signal or by the terminal.
         let mut is_ending = false;
@@ -280,9 +288,10 @@ impl Runner<'_> {
                     is_ending |= processes.is_some_and(|group| group.was_interrupted(status));
                     self.interrupt = processes.and_then(|group| group.interrupt(status));
                     self.stop().await;
-                    // Report a failure to the agent even if the child program has exited
-                    // successfully. Otherwise the agent would go on believing that a program is
-                    // running with the current KV values.
+                    // We report to the agent which KV values the child program runs with, so that
+                    // `kv applied` can show whether this node is up to date. Once the program has
+                    // exited, even successfully, nothing uses those values. Record that as a
+                    // failure, or the node would still count as up to date.
                     self.record_fatal_failure(&format!("the program has exited ({status})"));
                     let has_failed = !is_ending && !status.success();
                     return Ending { result: exit(status), has_failed };
@@ -384,13 +393,13 @@ impl Runner<'_> {
             Ok((prefix.clone(), before.replaced_by(keys.held())?))
         });
         let held: Result<_, LostKey> = by_prefix.collect();
-        // `held` is an error if a KV key that the program uses is missing from the latest read.
-        // `LostKey::Unconfirmed` means that no server has confirmed yet that the key was deleted.
-        // That is temporary, so print nothing. `LostKey::Lost` means that nobody deleted the key,
-        // so the cluster has lost data. Print an error in that case.
+        // If a KV key that the child program uses has disappeared, `replaced_by` has checked
+        // whether it was deleted on purpose. `LostKey::Lost` means that the cluster seems to have
+        // lost the key instead, for example because it was rebuilt without its data. Tell the
+        // operator about that.
         //
-        // The message in `why` ends by asking the operator to restore the keys. The words "until
-        // then" below refer to that.
+        // The other error, `LostKey::Unconfirmed`, only lasts until a server answers, so it is not
+        // printed.
         if let Err(why @ LostKey::Lost(_)) = &held {
             let why = format!(
                 "{why}. The program keeps its variables until then, or until you restart it"

@@ -89,8 +89,9 @@ impl Catalog {
         }
     }
 
-    /// Asks the agents of these proxies whether each proxy has its current configuration. Returns
-    /// the agents' other remarks about the proxies.
+    /// Asks the agents of `proxies` whether each proxy has its current configuration. Returns a
+    /// line for the user about each proxy whose agent reports its state, such as "web-proxy on
+    /// node1 has the current configuration".
     ///
     /// # Errors
     /// Fails at the first proxy whose configuration is rejected, is outdated, or lacks `service`
@@ -227,7 +228,8 @@ pub(super) fn fault(instance: &CheckServiceNode) -> String {
     )
 }
 
-/// The start of a check's text, to append to a message. It is empty if the check has no text.
+/// Formats the output or the notes of a health check for the end of a message: a colon, followed by
+/// up to 200 characters of the first line. Returns an empty string if that line is empty.
 fn first_line(text: &str) -> String {
     // Trim a trailing colon. The output of an alias check ends in one if the aliased check has no
     // output of its own.

@@ -28,7 +28,9 @@ use super::catalog::{Catalog, fault, no_sidecar};
 use super::{PROBES_MAX, PassedStep, StepError};
 use crate::agent::RequestError;
 
-/// A set of service instances that the call is routed to, with the healthy proxies that receive it.
+/// `why connection` traces a call from one service to another. This is one of the places to which
+/// the mesh routes that call: a set of service instances (`target`), with the healthy proxies in
+/// front of them.
 pub(super) struct Callee<'a> {
     pub target: &'a Target,
     pub healthy: Vec<CheckServiceNode>,
@@ -76,11 +78,13 @@ enum TargetState {
     /// The servers of the target's datacenter do not answer, and the string holds the error.
     /// Proxies keep using the target's last known instances.
     Unconfirmed(String),
-    /// The target cannot take calls, for this reason.
+    /// The service instances of this failover target cannot receive calls. The string says why.
     Failing(String),
 }
 
-/// Finds the proxies that receive the call, for each branch of its route.
+/// Finds the proxies that would receive a call to the service `destination`. Routers and splitters
+/// can divide the traffic among several services or subsets, so the result has one entry for each
+/// of those.
 pub(super) fn find<'a>(
     catalog: &Catalog,
     destination: &str,

@@ -115,9 +115,10 @@ fn proxy_refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -
         .filter(|listener| listener.role == Role::Inbound);
     let mut sites = inbound.flat_map(|listener| &listener.sites);
     let Some(site) = sites.find(|site| site.service.eq_ignore_ascii_case(call.destination)) else {
-        // The proxy has no inbound listener for the destination. Report that as an error only for a
-        // sidecar. A gateway may merely seem to lack the service, because this command's token
-        // cannot read the gateway's configuration entry.
+        // The proxy's configuration, as we have computed it, has no inbound listener for the called
+        // service. For a sidecar, that is a real fault. For a gateway, our computation may be
+        // incomplete, because this command's token may not be allowed to read the configuration
+        // entry that lists the gateway's services. So report it only for a sidecar.
         let is_sidecar = proxy.service == call.destination;
         return is_sidecar.then(|| format!("takes no calls: {}", plan.warnings.join("; ")));
     };

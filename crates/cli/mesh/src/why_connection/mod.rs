@@ -44,13 +44,15 @@ const PROBES_MAX: usize = 3;
 
 /// Why `why connection` stops at one of the checks that it makes along the path of a call.
 enum StepError {
-    /// The call fails here.
+    /// The check has found a fault that keeps the source service from calling the destination
+    /// service. The string describes the fault.
     Broken(String),
     /// The command cannot tell whether the call works, for example because a request has failed.
     Unknown(Failure),
 }
 
-/// A step that has passed: its result for the following steps, and its text in the report.
+/// What one of the checks of `why connection` returns if it finds no fault. `result` is the input
+/// for the later checks, and `detail` is the text to show to the user.
 struct PassedStep<T> {
     result: T,
     detail: String,
@@ -167,8 +169,9 @@ fn walk_destination(
         "intention",
         intentions::decide(catalog, call.source, &callees),
     )?;
-    // Not every proxy reports whether it can reach its application, so this step is shown only if
-    // it fails.
+    // Finally, ask the destination's proxies whether they can reach the application behind them.
+    // Not every proxy can answer that, so finding no failure does not prove that the application
+    // works. The report therefore gets a line for this check only if it fails.
     match destination::dead_application(catalog, &tls_identity, &callees) {
         Some(why) => report.add("application", Err(StepError::Broken(why))),
         None => Ok(()),
@@ -187,7 +190,9 @@ impl Step {
 }
 
 impl Report {
-    /// Records the outcome of a step, and returns its result.
+    /// Adds a line to the report that says whether the check `name` has passed or has found a
+    /// fault. If the check has passed, this returns the data that it has produced for the later
+    /// checks. Otherwise it returns the check's error.
     fn add<T>(
         &mut self,
         name: &'static str,

@@ -79,8 +79,9 @@ fn native(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepE
     })
 }
 
-/// Computes the path of a call from a service that has no sidecar. It does so for an imaginary
-/// sidecar, with the called service as its only upstream.
+/// Computes where a call goes if the calling service has no sidecar, and routes its calls itself.
+/// We assume that the service routes them as a sidecar would. So we make up a sidecar with the
+/// called service as its only upstream, and compute that sidecar's route.
 fn path_without_sidecar(inputs: PlanInputs<'_>, call: Call<'_>) -> Result<CallPath, StepError> {
     let destination_name = call.destination.to_owned();
     let upstream = Upstream {
@@ -129,8 +130,8 @@ fn with_sidecars(
             // looking at a sidecar and not a gateway, so the list is empty.
             let inputs = catalog.inputs(&[]);
             // Compute how this sidecar would route a call to `destination`, and fail if it has no
-            // route. `path` keeps only the route of the last sidecar that we check, and the
-            // remaining checks of `why connection` use that one.
+            // route. Every sidecar must have a route, but `why connection` follows only one of them
+            // to the destination. It uses the last one that we compute here.
             path = Some(path_of_sidecar(inputs, service, &node.node, destination)?);
         }
     }
@@ -257,7 +258,9 @@ fn wildcard_services(catalog: &Catalog, gateway: &str) -> Result<Vec<String>, St
     Ok(names.into_iter().collect())
 }
 
-/// Returns the end of a message that names the service through which the calls pass, if any.
+/// An application may call one service, such as `api`, and be routed to another, such as `api-v2`.
+/// In that case this returns ", by way of api", to be appended to the description of the route.
+/// Otherwise it returns an empty string.
 fn detour_text(path: &CallPath) -> String {
     path.through
         .as_ref()

@@ -19,7 +19,8 @@ pub(super) struct Facts {
     /// Whether Tribune's cluster accepts writes, and whether its servers are hidden from Consul's
     /// agents.
     pub mode: Mode,
-    /// True while Consul's servers and Tribune's gossip pool have not seen each other.
+    /// True while Consul's servers have not joined Tribune's gossip pool, so that neither side has
+    /// the other in its member list.
     pub is_apart: bool,
     /// True once this process has made a trial restore of a Tribune snapshot into Consul. `migrate
     /// back` does that while Tribune still accepts writes, to find out before the outage begins
@@ -70,11 +71,14 @@ pub(super) enum Step {
     /// Tests that Consul accepts Tribune's data, by restoring a snapshot into Consul while Tribune
     /// still accepts writes. Also gives Consul's servers the agents' gossip encryption keys.
     Rehearse,
-    /// Saves `Progress::Pausing` to disk, and then makes Tribune refuse writes.
+    /// Makes Tribune refuse writes, so that the snapshot for Consul will not miss any.
+    /// `Progress::Pausing` is saved to disk first. If the command is killed, its next run then
+    /// knows why Tribune refuses writes.
     Pause,
     /// Restores Tribune's final snapshot into Consul, and then records `Progress::Copied`.
     Copy,
-    /// Hides Tribune's servers from Consul's agents.
+    /// Makes Tribune's servers advertise themselves in gossip as clients. Consul's agents then stop
+    /// sending them requests, and will use Consul's servers once those have joined.
     Withdraw,
     /// Joins Consul's servers to the gossip pool, and then records `Progress::Joined`.
     Join,
@@ -129,10 +133,8 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     }
 }
 
-/// Returns true if Consul's servers have not joined the gossip pool yet.
-///
-/// Their join ends the write outage of `migrate back`. A process that starts after the join cannot
-/// know how long the outage lasted, and so does not print its length.
+/// Returns true if Consul's servers have not joined the gossip pool yet. Writes fail from the
+/// moment that `migrate back` pauses Tribune until that join.
 pub(super) fn is_before_join(facts: Facts, progress: Progress) -> bool {
     facts.is_apart && progress != Progress::Joined
 }
@@ -153,18 +155,15 @@ pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
 /// gossip pool. `migrate back -undo` needs to know, because after such a contact Consul may have
 /// accepted writes, which the undo would lose.
 ///
-/// The undo must work even while Consul's servers are down, so this enum has a variant for servers
-/// that do not answer. The rest of `migrate back` fails in that case, and so gets by with the
-/// boolean `Facts::is_apart`.
-///
 /// This value is never saved. It is determined anew each time, by asking the clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
     /// Consul's servers are running, but have not joined Tribune's gossip pool. Neither side lists
     /// any member of the other.
     Apart,
-    /// Consul's servers list a member of Tribune's gossip pool, or the pool lists one of Consul's
-    /// servers. A member that is listed as failed counts too.
+    /// Consul's servers have joined Tribune's gossip pool, so agents may have sent them writes. We
+    /// see this when one side has the other in its member list. A member that has failed since
+    /// counts too, because the writes may have happened before it failed.
     Joined,
     /// Consul's servers do not answer, and Tribune's pool does not list them.
     Silent,
@@ -180,9 +179,9 @@ pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool
         Progress::Copied => match contact {
             Contact::Apart => true,
             Contact::Joined => is_serving,
-            // Return true if it is safe to cancel the move back to Consul, which requires that
-            // Consul has accepted no writes. Consul's servers can accept writes once they join the
-            // gossip pool, and they do not answer, so we cannot ask them.
+            // Cancelling the move back to Consul is safe only if Consul has accepted no writes. Its
+            // servers can get writes once they have joined the gossip pool. In this arm they are
+            // unreachable, so we cannot ask them whether they have joined.
             //
             // But `migrate back` lets them join only after it has put Tribune into
             // `Mode::Withdrawn`. If Tribune is in any other mode, they have not joined.

@@ -62,7 +62,8 @@ struct Driver {
     journal: Journal,
     tribune: Tribune,
     consul: Client,
-    /// The oldest version among Consul's servers, for which snapshots are converted.
+    /// The oldest Consul version that any of Consul's servers runs. Tribune's snapshot is converted
+    /// to this version's format before it is restored into Consul.
     version: ConsulVersion,
     /// How long to wait for each step.
     time_max: Duration,
@@ -73,7 +74,10 @@ struct Driver {
     /// This field, `copied` and `copy_attempts` are not saved to disk. If the command is restarted,
     /// it therefore does not rely on restores that an earlier run has made.
     is_rehearsed: bool,
-    /// How many nodes and sessions Tribune had when its data was last restored into Consul.
+    /// How many nodes and sessions Tribune had when we restored its snapshot into Consul. Until
+    /// Consul's servers join the gossip pool, they cannot see the agents, and may delete their
+    /// nodes and sessions. We detect that by comparing Consul's counts with these, and then restore
+    /// again.
     copied: Option<Counts>,
     /// How many times this process has tried to restore Tribune's final snapshot into Consul.
     copy_attempts: u32,
@@ -388,8 +392,10 @@ impl Driver {
     }
 
     /// Restores Tribune's final snapshot into Consul, after Tribune has stopped accepting writes.
-    /// Then creates a prepared query in Consul, by which a later run can tell that these servers
-    /// have the data.
+    ///
+    /// It then leaves a marker in Consul, in the form of a prepared query with a unique name. If
+    /// `migrate back` is interrupted and run again, the marker shows that Consul still has the
+    /// restored data.
     async fn copy(&mut self, console: &mut Console) -> Result<(), Failure> {
         self.copy_attempts += 1;
         if self.copy_attempts > COPIES_MAX {
@@ -398,8 +404,10 @@ impl Driver {
             ));
         }
         if !self.is_rehearsed {
-            // An earlier run of this command gave Consul's servers the gossip keys of the pool. Do
-            // it again, in case the servers' data directories have been erased since.
+            // This process is continuing an interrupted `migrate back`, which has already given
+            // Consul's servers the agents' gossip keys. But the operator may have restarted those
+            // servers with empty data directories in between, which loses the keys. So install them
+            // again if necessary.
             self.adopt_pool_keys().await?;
         }
         self.forget_marker()?;
@@ -455,12 +463,14 @@ impl Driver {
             .map_err(failed("Cannot restore into Consul"))
     }
 
-    /// Replaces the temporary gossip key of Consul's servers with the keys that the agents use. The
-    /// temporary key kept the servers out of the agents' gossip pool. Afterwards, the servers stay
-    /// out only because no agent knows their gossip port.
+    /// Replaces the temporary gossip key of Consul's servers with the keys that the agents use, so
+    /// that the servers can later join the agents' gossip pool. They must not join before they have
+    /// Tribune's data. From here on, that is prevented only by their gossip port, which no agent
+    /// knows.
     ///
-    /// Listing the keys needs a reply from every agent, so this is done before Tribune stops
-    /// accepting writes, if possible.
+    /// Listing the agents' keys needs a reply from every agent, and so can be slow or fail. If
+    /// possible, call this while Tribune still accepts writes, so that it does not lengthen the
+    /// outage.
     async fn adopt_pool_keys(&self) -> Result<(), Failure> {
         let Some(temporary) = &self.journal.temporary_key else {
             return Ok(());
@@ -513,10 +523,9 @@ impl Driver {
     /// agents' gossip pool. Returns the wall-clock time at which the last of those requests
     /// succeeded, or `None` if all failed.
     ///
-    /// This function does not retry. As long as Consul's servers cannot see the agents, they may
-    /// delete the agents' nodes and sessions from Consul's state. Before each new attempt, the
-    /// caller must check for that, and copy Tribune's data to Consul again if necessary. After the
-    /// join it is too late, because the copy would overwrite writes that Consul has accepted.
+    /// Do not add retries here. While Consul's servers cannot see the agents, they may delete the
+    /// agents' nodes and sessions. The caller looks for such losses between attempts, and repairs
+    /// them by restoring Tribune's snapshot again. A retry here would skip that repair.
     async fn join(&self) -> Option<u64> {
         let joins = self.agents.iter().map(async |address| {
             let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");
@@ -554,8 +563,12 @@ impl Driver {
         conclude(console, &self.directory, &self.journal, &self.consul).await
     }
 
-    /// Removes Tribune's servers from Consul's Raft configuration. Consul's leader adds any Tribune
-    /// server that it sees in gossip while that server still advertises itself as a Consul server.
+    /// Removes Tribune's servers from Consul's Raft configuration.
+    ///
+    /// Until the handover, Tribune's servers advertised themselves in gossip as Consul servers, so
+    /// that Consul's agents would use them. If Consul's leader saw them before they stopped doing
+    /// so, it has added them as peers. Call this only after they have stopped, or the leader would
+    /// add them again.
     async fn remove_tribune_peers(&self) -> Result<(), Failure> {
         let tribune_servers = self.tribune.report().await?.servers;
         let raft: RaftConfiguration =

@@ -143,7 +143,8 @@ pub(super) async fn await_ready(
     }
 }
 
-/// Returns true if Consul refuses the operator's token. The token then has to be created in Consul.
+/// Returns true if Consul refuses the operator's ACL token. The Consul servers for `migrate back`
+/// start without any data, so they usually do not know that token until we create it there.
 async fn needs_token(consul: &Client) -> bool {
     consul
         .get("/v1/acl/policies")
@@ -151,12 +152,12 @@ async fn needs_token(consul: &Client) -> bool {
         .is_err_and(|error| error.status() == Some(STATUS_FORBIDDEN))
 }
 
-/// Bootstraps the ACL system of the newly started Consul cluster, and adds the operator's token to
-/// it.
+/// Bootstraps the ACL system of the newly started Consul cluster, and tries to add the operator's
+/// token to it.
 ///
-/// `Ok` does not guarantee that the token was added, so the caller must check again whether Consul
-/// accepts the token. The string in `Ok` says why Consul is not ready yet. The caller shows that
-/// string if it gives up waiting.
+/// The caller polls until Consul accepts that token, so it checks again after this function
+/// returns. `Ok` means only that polling should continue. It holds a message for the operator,
+/// which the caller shows if it runs out of time.
 async fn add_token(
     consul: &Client,
     directory: &Directory,
@@ -205,7 +206,9 @@ async fn add_token(
                 )));
             }
         },
-        // The bootstrap failed for another reason. No token was added, and the caller retries.
+        // The ACL bootstrap has failed with an error that may be temporary, for example because
+        // Consul has no leader yet. Return `Ok`, so that the caller tries again instead of giving
+        // up.
         Err(error) => return Ok(error.to_string()),
     };
 
@@ -218,8 +221,9 @@ async fn add_token(
         .token(bootstrap_token)
         .await;
     added.map_err(failed(cannot))?;
-    // The ACL bootstrap token has done its job. Forget it, so that it is not tried again after the
-    // restore of Tribune's snapshot has deleted it from Consul.
+    // We needed the bootstrap token only to create the operator's token. It will stop working when
+    // `migrate back` replaces Consul's data with Tribune's. Remove it from the saved progress, so
+    // that a later run of the command does not try to use it.
     journal.bootstrap_token = None;
     directory.store(JOURNAL, journal)?;
     Ok("it does not accept your token yet".to_owned())
@@ -240,12 +244,9 @@ pub(super) async fn adopt(
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
-    // `may_be_in_pool` is true once `migrate back` has copied Tribune's data to Consul's servers.
-    // From then on, we must be talking to the very servers that received the data. Fail if their
-    // Raft ids are not the recorded ones (`were_recorded`), or if they have lost the data.
-    //
-    // This also keeps us from calling `claim` below after the copy. That function is only called
-    // for servers that were not recorded, and fails unless their cluster is empty.
+    // If `migrate back` has already copied Tribune's data to Consul, we must be talking to the very
+    // servers that received the data. Fail if their Raft ids are not the recorded ones, or if they
+    // have lost the data.
     if journal.progress.may_be_in_pool() {
         let have_copy = were_recorded && have_data(consul, report, journal).await?;
         if !have_copy {
@@ -299,8 +300,9 @@ fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> WayB
     ))
 }
 
-/// Checks that Consul's new servers match Tribune's datacenter and access control, and that they
-/// were started with the configuration file from `-prepare`.
+/// `migrate back` returns a datacenter to freshly started Consul servers. This checks that those
+/// servers have the same datacenter name as Tribune, and have ACLs enabled if Tribune does. It also
+/// checks that they use the configuration file that `migrate back -prepare` has written for them.
 async fn check_settings(
     consul: &Client,
     tribune: &AgentInfo,
@@ -355,13 +357,14 @@ async fn have_data(
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // `migrate back` restores Tribune's data into Consul, and then creates a prepared query there
-    // as a marker. So we normally test for the data by looking for the marker.
+    // We are deciding whether `migrate back` may continue with these Consul servers. After
+    // restoring Tribune's data into them, it creates a prepared query there as a marker. So we
+    // normally require that marker.
     //
-    // There is one exception. The command sometimes repeats the restore, which wipes out the
-    // marker, and it may be killed before it creates a new one. In that case, return true without
-    // the marker, provided that Consul's servers have not joined the gossip pool. This is safe,
-    // because a restarted command always restores the data once more before they join.
+    // But the command sometimes repeats the restore, which wipes out the marker, and it may be
+    // killed before it creates a new one. In that case we continue without the marker, provided
+    // that the servers have not joined the gossip pool. It does not matter what data they have,
+    // because the restarted command restores Tribune's data once more before they join.
     let was_repeat_interrupted = !journal.is_marked && journal.progress == Progress::Copied;
     if was_repeat_interrupted && is_apart(consul, report).await? {
         return Ok(true);
@@ -369,9 +372,12 @@ async fn have_data(
     marker::exists(consul, &journal.id).await
 }
 
-/// Fails if `retry_join` could make one of Consul's servers join the agents' gossip pool before it
-/// has Tribune's data. Only the server at `-http-addr` is checked, because the HTTP APIs of the
-/// others may not be reachable.
+/// Fails if the `retry_join` setting of a newly started Consul server could bring that server into
+/// the agents' gossip pool. The server is still empty, and the agents would start to use it before
+/// Tribune's data has been restored into it.
+///
+/// Only the server at `-http-addr` is checked, because the HTTP APIs of the others may not be
+/// reachable.
 fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result<(), Failure> {
     let hosts: Vec<_> = members.iter().map(|member| member.addr.as_str()).collect();
     let entries = server

@@ -14,7 +14,9 @@ use tribune_state::catalog::SERVER_SERVICE;
 use crate::consul::{self, ANSWER_TIME_MAX};
 
 const PATH: &str = "/v1/query";
-/// The permission that an error names if Consul refuses to create the prepared query.
+/// After restoring Tribune's data into Consul, `migrate back` records that fact by creating a
+/// prepared query there. This is the ACL permission that it needs to do so, as worded in the error
+/// message.
 const PERMISSION: &str = "query:write for the prefix tribune-migrate-back-";
 
 #[derive(Serialize)]
@@ -56,9 +58,11 @@ pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Fail
         .map_err(consul::failed_without(problem, PERMISSION))
 }
 
-/// Tests that the token may create and delete a prepared query, as `migrate back` later does to
-/// mark Consul's servers as having Tribune's final data. The test query has a different name, so
-/// that servers with only a trial snapshot never look as if they had the final data.
+/// Tests that the operator's token may create and delete a prepared query in Consul.
+///
+/// `migrate back` will need that permission. After restoring Tribune's final snapshot, it creates a
+/// query with a known name, whose existence shows that the restore is complete. The test uses a
+/// different name, so that a leftover test query cannot be mistaken for that proof.
 pub(super) async fn rehearse(consul: &Client, journal_id: &str) -> Result<(), Failure> {
     let id = format!("{journal_id}-rehearsal");
     create(consul, &id).await?;
@@ -69,8 +73,8 @@ pub(super) async fn exists(consul: &Client, journal_id: &str) -> Result<bool, Fa
     Ok(find(consul, journal_id).await?.is_some())
 }
 
-/// Deletes the prepared query that marks Consul's servers as having Tribune's data. Returns whether
-/// it existed.
+/// Deletes the marker that `migrate back` leaves in Consul after restoring Tribune's data there.
+/// The marker is a prepared query whose name contains `journal_id`. Returns whether it existed.
 pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Failure> {
     let Some(query) = find(consul, journal_id).await? else {
         return Ok(false);
@@ -86,8 +90,10 @@ pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Fa
     Ok(true)
 }
 
-/// Looks up the prepared query that marks Consul's servers as having Tribune's data. The read is
-/// consistent, because a new leader may not have applied the query's creation yet.
+/// Looks up the marker that `migrate back` leaves in Consul after restoring Tribune's data there.
+/// The marker is a prepared query that is never executed, and whose name contains `journal_id`.
+///
+/// The read is consistent, because a new leader may not have applied the query's creation yet.
 async fn find(consul: &Client, journal_id: &str) -> Result<Option<StoredQuery>, Failure> {
     let body = consul.get(PATH).consistent().timeout(ANSWER_TIME_MAX).await;
     // Consul may send `null` in place of an empty list.

@@ -96,8 +96,10 @@ If the command is interrupted, run it again to continue, or add -undo.
 /// The lowest gossip port that `migrate back` picks for the Consul servers that it prepares. It is
 /// close to Consul's default ports, but not one of them.
 const GOSSIP_PORT_MIN: u16 = 8311;
-/// Gossip ports in use from `GOSSIP_PORT_MIN` up to this one are assumed to have been picked by an
-/// earlier `migrate back`. `choose_port` picks a port above them.
+/// The upper end of the range in which `migrate back` usually picks the gossip port for Consul's
+/// servers. Each migration picks a higher port than any in this range that a pool member uses or
+/// has used. An agent may still try to join an old port, and would then bring the servers into the
+/// pool before they have any data.
 const GOSSIP_PORT_USUAL_MAX: u16 = 8399;
 const JOURNAL: &str = "back.journal";
 /// The configuration file for Consul's servers. Its name sorts last, because Consul reads the files
@@ -119,11 +121,14 @@ struct Journal {
     /// The ACL bootstrap token of the new Consul cluster, if this command has bootstrapped its ACL
     /// system.
     bootstrap_token: Option<String>,
-    /// The Consul servers that are to take over from Tribune. This is filled in once they are known
-    /// to have no data of their own, or when `migrate back -undo` looks for servers to stop.
+    /// The Consul servers that are to take over from Tribune, and that `migrate back -undo` has to
+    /// stop. This is empty until `migrate back` has found and checked them, or the undo has
+    /// searched for them.
     servers: Servers,
-    /// The Raft ids of the new Consul servers. This stays empty until they are known to have no
-    /// data of their own.
+    /// The Raft ids of the Consul servers that are to take over from Tribune. Restoring Tribune's
+    /// snapshot overwrites their data, so `migrate back` first checks that they are empty. It saves
+    /// the ids once that check has passed, so that a later run can recognize the servers and skip
+    /// the check.
     server_ids: Vec<String>,
     /// After restoring Tribune's data into Consul, `migrate back` creates a prepared query there,
     /// by which it later recognizes that the data has arrived. This field is true once that query
@@ -136,7 +141,8 @@ struct Journal {
     /// cleanup then remains.
     #[serde(default)]
     is_verified: bool,
-    /// The wall-clock time at which Tribune was asked to stop accepting writes.
+    /// The wall-clock time at which `migrate back` made Tribune refuse writes, in order to take its
+    /// final snapshot. It is used to tell the operator how long the outage lasted.
     paused_ms: u64,
     progress: Progress,
 }
@@ -160,7 +166,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         if flags.bool("prepare") {
             return prepare(console, flags, &directory, journal, &tribune, &report).await;
         }
-        // True if Tribune's servers are hidden from the agents, and Consul's are in the pool.
+        // True if the datacenter has already been handed back to Consul. Tribune's servers have
+        // then stopped advertising themselves as servers (`Mode::Withdrawn`), and Consul's servers
+        // are alive in the gossip pool.
         let has_returned =
             report.mode == Mode::Withdrawn && !servers::alive_in_pool(&report).is_empty();
         match journal {
@@ -169,12 +177,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            // An earlier run has already verified that the agents reach Consul's servers, so only
-            // the cleanup is left.
+            // An earlier run of this command has handed the datacenter back to Consul, and has
+            // verified that the agents reach Consul's servers. Only the cleanup is left.
             //
-            // We also require `has_returned`, which shows that Consul's servers are still in the
-            // gossip pool. If they have been restarted without their data since that run, they are
-            // outside the pool again, and the next arm handles that.
+            // The guard `has_returned` confirms that those servers are still alive in the gossip
+            // pool. If they have been restarted without their data since, they have forgotten the
+            // pool, and the next arm handles that.
             Some(journal) if journal.is_verified && has_returned => {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
@@ -256,9 +264,9 @@ fn not_serving(report: &ModeReport) -> String {
     )
 }
 
-/// Fails if an unfinished `migrate back` has made Tribune refuse writes. A migration from Consul to
-/// Tribune must not start then, because Consul may have only an outdated trial snapshot of
-/// Tribune's data.
+/// Fails if `migrate back` has begun to move the datacenter from Tribune to Consul, and has not
+/// finished. A migration from Consul to Tribune must not start then. Consul may not have Tribune's
+/// latest data yet, and that migration would overwrite Tribune's data with Consul's.
 pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
     match directory
         .load::<Journal>(JOURNAL)?
@@ -275,9 +283,10 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
     }
 }
 
-/// Cleans up after a `migrate back` that joined Consul's servers to the gossip pool, but never
-/// finished. It deletes that command's progress file, and the prepared query with which it marked
-/// the servers. Both are obsolete once a new migration to Tribune starts.
+/// Cleans up after a `migrate back` that handed the datacenter to Consul, but was interrupted
+/// before its own cleanup. This deletes that command's progress file, and the prepared query that
+/// it created in Consul as a record of its restore. Both are obsolete once a new migration to
+/// Tribune starts.
 pub(crate) async fn forget_if_joined(
     directory: &Directory,
     consul: &Client,
@@ -294,9 +303,10 @@ pub(crate) async fn forget_if_joined(
 /// Asks a Tribune server whether its cluster accepts writes, and which servers are in its gossip
 /// pool.
 ///
-/// A server without a leader may give an outdated answer. Once Tribune's data has been copied to
-/// Consul, acting on such an answer could lose writes that Consul has accepted since. If `progress`
-/// and the answer leave that risk open, this function waits until the server has a leader.
+/// A server without a leader may be out of date, and claim that Tribune is in charge although
+/// Consul has taken over. We might then overwrite Consul's newer data with Tribune's. So once
+/// `progress` shows that the data has been copied to Consul, this function accepts such a claim
+/// only from a server that has a leader, and waits until it has one.
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
     tribune
         .believable_report(|report| decision::can_believe(report, progress))
@@ -405,8 +415,9 @@ async fn prepare(
         .chain(members.iter().map(|member| member.port))
         .collect_set();
     let gossip_port = choose_port(flags.given("gossip-port"), &used_ports)?;
-    // If gossip is encrypted, write `disable_keyring_file = false` into the configuration of
-    // Consul's servers. Otherwise, leave that setting out.
+    // If gossip is encrypted, Consul's servers start with `temporary_key`, and `migrate back` later
+    // replaces it with the agents' keys. Make sure that the servers save their keyring to disk.
+    // Otherwise a restart would bring back the temporary key, and cut them off from the agents.
     let disable_keyring_file = temporary_key.is_some().then_some(false);
     let settings = Settings {
         data_dir,
@@ -432,13 +443,14 @@ async fn prepare(
         .iter()
         .map(|server| server.name.clone());
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
-    // `migrate back` starts new Consul servers on a different gossip port. The agents accept the
-    // new port only some time (`NEW_PORT_DELAY`) after they were told that the old Consul servers
-    // had stopped. Record when they were told, so that we can wait long enough.
+    // `migrate back` starts new Consul servers on a different gossip port than the old ones had.
+    // Consul's agents refuse a new port for a member until that member has been marked as failed
+    // for some time (`NEW_PORT_DELAY`). Record when the old servers were marked as failed, so that
+    // we can wait long enough.
     //
-    // Normally we have told them just above. But if the pool lists no Consul server, there was
-    // nothing to tell. In that case use the timestamp that was saved when the earlier migration
-    // from Consul to Tribune stopped the old servers.
+    // Normally we have announced their failure just above. If the pool does not list them anymore,
+    // use the time at which `migrate run` announced it, during the migration from Consul to
+    // Tribune.
     let stopped_ms = match crate::run::last_stop_ms(directory)? {
         Some(last_stop_ms) if report.consul_servers.is_empty() => last_stop_ms,
         _ => wall_ms(),
@@ -574,31 +586,31 @@ async fn undo(
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
-    // `migrate back -undo` cancels a move back to Consul, and makes this Tribune cluster accept
-    // writes again. In `Mode::Withdrawn`, this cluster is hidden from Consul's agents. If the
-    // gossip pool has a second Tribune cluster, the agents could end up using that one instead of
-    // ours, so fail if there is one.
+    // We are about to cancel the move back to Consul, and let this Tribune cluster serve Consul's
+    // agents again. In `Mode::Withdrawn`, the cluster has stopped offering its servers to those
+    // agents. Only one Tribune cluster in a gossip pool may serve them, so a second cluster could
+    // take the place of ours. Fail if there is one.
     //
-    // In any other mode, the agents are already using this cluster, so skip the check. Failing here
-    // would only stop the command before it has enabled writes again.
+    // In any other mode, the agents are still using this cluster, so the check is not needed.
     if report.mode == Mode::Withdrawn {
         tribune.refuse_other_clusters().await?;
     }
 
-    // Ask Consul's servers whether they have joined the pool. If they do not answer, only Tribune's
-    // view of the pool is left.
+    // Find out whether Consul's servers have joined the agents' gossip pool, because they may have
+    // accepted writes if so. Ask the servers themselves. If they do not answer, look for them in
+    // Tribune's member list.
     let contact = match fresh::is_apart(consul, &report).await {
         Ok(true) => Contact::Apart,
         Ok(false) => Contact::Joined,
         Err(_) => contact_in_pool(&report, &journal.servers),
     };
     check_undo(flags, report.mode, contact, journal.progress)?;
-    // After Consul's servers drop out of the gossip pool, the agents need some time before they
-    // accept them on a new gossip port. The migration to Tribune has saved when the servers dropped
-    // out, so that a later `migrate back` knows how long to wait.
+    // A later `migrate back` will start Consul's servers on a new gossip port. The agents accept
+    // that port only some time after the servers were last in the pool. To compute the wait, the
+    // command may use the saved time at which the migration to Tribune stopped Consul's servers.
     //
-    // If Consul's servers may have been in the pool again since then, that timestamp would make the
-    // wait too short, so delete it.
+    // If Consul's servers may have been in the pool again since, that saved time would make the
+    // wait too short. Delete it, so that the next `migrate back` waits for the full time.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
@@ -620,12 +632,13 @@ async fn undo(
         let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
         journal.servers.extend(found);
     }
-    // While we are stopping Consul's servers, one of them could still join the gossip pool and
-    // accept writes, which the undo would lose. So we keep looking for the names in `watched` in
-    // the pool's member list, and fail if one appears.
+    // We are about to stop Consul's servers and return to Tribune's data. Until they have stopped,
+    // one of them could still join the gossip pool and accept writes, which would then be lost. So
+    // we keep checking the pool's member list, and fail if it shows any Consul server as alive.
     //
-    // Leave out any name that the member list already has. That entry may be an old, failed server
-    // with the same name, and would cause a false alarm.
+    // A server could also join and then stop between two checks. To notice that, we fail if a name
+    // from `watched` appears in the list, even as a failed member. Names that the list already has
+    // are left out of `watched`, because they may belong to old, failed servers.
     let mut watched = journal.servers.clone();
     watched.retain(|name, _| {
         report
@@ -654,8 +667,9 @@ async fn undo(
 /// Stops the Consul servers in `journal.servers`, either by running the operator's `-stop-command`
 /// or by asking the operator to stop them. Then waits until none of them runs.
 ///
-/// `watched` names the Consul servers that must not join the gossip pool in the meantime. This
-/// function fails if one of them does.
+/// A server that joins the gossip pool in the meantime could accept writes, which would be lost
+/// when Tribune takes over again. So this function fails if the pool's member list shows a live
+/// Consul server, or any of the servers in `watched`.
 ///
 /// The returned value tracks the `-stop-command` processes, some of which may still be running.
 async fn stop_consul_servers(
@@ -680,9 +694,9 @@ async fn stop_consul_servers(
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
             // `migrate back -undo` puts Tribune back in charge, so any write that Consul has
-            // accepted would be lost. A Consul server can receive writes once it is in the gossip
-            // pool. While it is still running, an agent may bring it into the pool at any moment.
-            // So check on every iteration that no Consul server has joined.
+            // accepted would be lost. As long as a Consul server is running, an agent could bring
+            // that server into the gossip pool and send it writes. So while we wait for the servers
+            // to stop, keep checking that none of them has joined the pool.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, watched);
             check_undo(flags, report.mode, contact, journal.progress)?;

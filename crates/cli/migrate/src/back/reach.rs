@@ -19,7 +19,8 @@ use crate::join::join_some;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 use crate::{listed, roll_call};
 
-/// How long the pool may take to know all of Consul's servers after the join.
+/// After `migrate back` has joined Consul's servers to the agents' gossip pool, it waits this long
+/// for gossip to show all of them as alive.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -32,8 +33,10 @@ pub(super) async fn raft_servers(consul: &Client) -> Result<Servers, Failure> {
         .collect_map())
 }
 
-/// Checks that this machine can connect to the gossip port of Consul's servers by TCP. This is the
-/// only test of that port that is possible before they join the pool.
+/// Checks that this machine can connect to the gossip port of Consul's servers by TCP.
+///
+/// It would be better to test the port from the agents. But an agent can only do that by joining
+/// the servers, which must stay out of the gossip pool until they have Tribune's data.
 pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Failure> {
     let mut addresses = raft_servers(consul).await?;
     for address in addresses.values_mut() {
@@ -82,8 +85,8 @@ pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Fail
 /// Consul's servers, once they have joined the pool.
 pub(super) struct JoinedServers<'a> {
     pub consul: &'a Client,
-    /// One of Tribune's servers. It is used to check how Consul's servers look from elsewhere in
-    /// the gossip pool.
+    /// A client for one of Tribune's servers. It stands in for the other members of the gossip pool
+    /// when we check that they can reach Consul's servers, and see them as alive.
     pub observer: &'a Client,
     pub servers: &'a Servers,
     /// The gossip port of Consul's servers.
@@ -97,7 +100,9 @@ impl JoinedServers<'_> {
         self.check_udp(console, &members).await
     }
 
-    /// Has the Tribune server `self.observer` join each of Consul's servers, which uses TCP.
+    /// Checks that the gossip port of each Consul server can be reached by TCP. A gossip join opens
+    /// a TCP connection, so we test the port by asking a Tribune server (`self.observer`) to join
+    /// it.
     async fn check_tcp(&self) -> Result<(), Failure> {
         let joins = self.servers.iter().map(async |(name, raft_address)| {
             let address = SocketAddr::new(raft_address.ip(), self.port);
@@ -132,9 +137,10 @@ impl JoinedServers<'_> {
             });
             let is_listed = |name: &String| members.iter().any(|member| member.name == *name);
             if self.servers.keys().all(is_listed)
-                // Above, we accepted a Consul server that Tribune lists as "leaving", because that
-                // status can be wrong. To be sure, also require that Consul's own member list shows
-                // every server as "alive".
+                // Tribune's member list may show a healthy Consul server as "leaving", if an
+                // earlier server with the same name has left the pool. So `members` includes
+                // servers with that status. To rule out that one is really leaving, also require
+                // that Consul's own member list shows every server as "alive".
                 && are_all_alive(self.servers, &consul::members(self.consul).await?)
             {
                 return Ok(members);
@@ -171,7 +177,8 @@ impl JoinedServers<'_> {
         if silent >= clients {
             return Err(self.unreachable(&finding));
         }
-        // A few silent agents only cause a warning, since a large pool always has one that fails.
+        // Only some agents have not answered the UDP test, so print a warning instead of failing.
+        // In a large pool, there is always some agent that is down for unrelated reasons.
         console.error(&format!(
             "Warning: Consul's servers serve, but {finding}. Check that all agents run, and can \
              reach port {}",

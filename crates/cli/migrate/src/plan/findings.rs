@@ -20,7 +20,8 @@ use crate::{listed, seconds};
 
 /// The Consul release whose real binaries the migration is tested with.
 const TESTED: ConsulVersion = ConsulVersion::new(1, 8);
-/// The Consul release whose calls were recorded, and are replayed in Tribune's tests.
+/// A Consul release that Tribune's tests cover only indirectly, by replaying requests that were
+/// recorded from its agents. `migrate plan` tells the operator so if an agent runs this release.
 const RECORDED: ConsulVersion = ConsulVersion::new(1, 21);
 /// From this release on, client agents stream the health of services by default.
 const STREAMING: ConsulVersion = ConsulVersion::new(1, 10);
@@ -37,7 +38,8 @@ pub(crate) struct Finding {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Severity {
-    /// The operator must change something first, or the migration would fail or break something.
+    /// `migrate plan` has found a problem that the operator must fix first, such as an unsupported
+    /// setting. Otherwise the migration would fail, or break something.
     Change,
     /// The command could not check something, so the operator has to.
     Unchecked,
@@ -184,7 +186,8 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
     found
 }
 
-/// Judges one Consul version. `names` lists the agents that run it.
+/// Reports whether agents that run Consul `version` can be migrated to Tribune, and how well that
+/// is tested. `names` lists those agents.
 fn of_version(version: &str, names: Vec<&str>) -> Finding {
     let who = format!("Consul {version} runs on {}.", listed(names));
     if is_enterprise(version) {
@@ -258,7 +261,9 @@ fn of_shutdown(server: &AgentInfo) -> Finding {
     ))
 }
 
-/// Judges the configuration files of Consul's servers. `old` is `None` without `-consul-config`.
+/// Reports the settings in the configuration files of Consul's servers that would get in the way of
+/// a migration to Tribune. `old` is `None` if the operator has not passed those files with
+/// `-consul-config`.
 pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
     let Some(old) = old else {
         return vec![Finding::unchecked(
@@ -345,7 +350,9 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
     found
 }
 
-/// Reports what would not survive if writes failed for the duration `gap`.
+/// While the migration switches from Consul's servers to Tribune's, no server accepts writes. `gap`
+/// is the expected length of that outage. This reports the problems that it would cause, such as
+/// sessions that could not be renewed in time.
 pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
     let mut found = Vec::new();
     if gap > GAP_MAX {

@@ -86,8 +86,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let routes = Routes::new(console.client(flags)?, flags);
     let directory = Directory::open(flags)?;
     let runtime = runtime()?;
-    // `routes.entry` is a client for the agent at `-http-addr`, and `survey.entry` is what that
-    // agent reports about itself.
+    // Collect the facts about the running Consul cluster, starting from the agent at `-http-addr`.
     let mut survey = runtime.block_on(Survey::read(&routes))?;
     runtime.block_on(survey.read_gossip_keys(&routes.entry))?;
     let datacenter = &survey.entry.config.datacenter;

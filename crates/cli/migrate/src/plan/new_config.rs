@@ -111,9 +111,9 @@ pub(super) fn files(
                 let content = indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?;
                 files.insert(file, content);
             } else {
-                // The secret of the operator's token is not a UUID. Consul accepts a secret like
-                // that only from its configuration, so put it into the configuration of the new
-                // servers too.
+                // The secret of the operator's token is not a UUID. Tribune accepts only UUIDs in
+                // `acl.initial_file`, so we cannot use a token file. Put the secret into the new
+                // servers' configuration instead, as their initial management token.
                 settings.insert(MANAGEMENT_KEY, json!(secret));
             }
         }
@@ -230,8 +230,8 @@ fn is_replaced(row: &Row) -> bool {
 }
 
 fn is_left_out(row: &Row) -> bool {
-    // `used` is false for a key that Tribune accepts but ignores. `Guard::Obeyed` marks a security
-    // setting that Tribune enforces, which must be kept.
+    // Leave out the configuration keys that Tribune accepts but ignores. As a precaution, this
+    // never applies to a key that is marked as a security setting (`Guard::Obeyed`).
     let has_no_effect = !row.used && row.guard != Guard::Obeyed;
     has_no_effect
         || OLD_NODE_KEYS.contains(&row.key)

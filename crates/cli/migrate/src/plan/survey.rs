@@ -71,7 +71,9 @@ impl OwnToken {
     }
 }
 
-/// The body that creates the operator's management token in an empty cluster.
+/// The JSON definition of an ACL token with the operator's secret and the global management policy.
+/// The migration creates this token in a new, empty cluster, so that the operator may restore a
+/// snapshot there.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NewToken<'a> {
@@ -127,8 +129,10 @@ impl Survey {
         })
     }
 
-    /// Fills in `gossip_keys` by asking a server, since client agents do not list the keys. The
-    /// server queries every agent for this, so only `migrate plan` calls it.
+    /// Fills in `gossip_keys` by asking a server, since client agents do not list the keys.
+    ///
+    /// This is separate from `Survey::read` because it is expensive: the server has to query every
+    /// agent. Only `migrate plan` needs the keys.
     pub async fn read_gossip_keys(&mut self, entry_client: &Client) -> Result<(), Failure> {
         if !self.entry.stats.is_gossip_encrypted() {
             self.gossip_keys = Vec::new();

@@ -54,7 +54,8 @@ impl MeshUsage {
         }
     }
 
-    /// Adds a proxy or a gateway.
+    /// Adds the registration of a mesh proxy or gateway to those that `finish` will check for
+    /// settings that Tribune does not support.
     pub fn add_proxy(&mut self, service: NodeService) {
         let name = format!("service {:?}", service.service);
         let no_such_kind = format!("Tribune has no proxy of the kind {:?}", service.kind);
@@ -117,7 +118,9 @@ fn warnings_of_settings(registration: &Registration) -> Vec<String> {
     warnings
 }
 
-/// Computes the configuration of a proxy in an otherwise empty mesh, and returns its warnings.
+/// Returns Tribune's warnings about one proxy's registration, such as settings that it does not
+/// support. The warnings are a by-product of computing the proxy's configuration. We pass no
+/// configuration entries to that computation, because they are checked separately.
 fn warnings_of(registration: &Registration) -> Vec<String> {
     let inputs = PlanInputs {
         entries: &EntryTables::default(),

@@ -25,8 +25,9 @@ pub(super) const FLAG: Flag = Flag::map(
      tunnel. That agent then tests whether it can reach the ports of the new servers.",
 );
 
-/// The maximum number of agents that are tested besides those named with `-agent-addr`. Each test
-/// needs a socket and a temporary token.
+/// Before a migration, we ask Consul's client agents to test whether they can connect to Tribune's
+/// servers. Each test needs a socket and a temporary ACL token, so we ask at most this many agents,
+/// plus those that the operator has named with `-agent-addr`.
 const SAMPLE_MAX: usize = 64;
 /// The timeout for an agent's HTTP API. All agents are tried concurrently, so a firewall that drops
 /// packets costs this time only once.
@@ -46,8 +47,11 @@ pub(super) async fn living(tribune: &Tribune) -> Result<Vec<Member>, Failure> {
     Ok(members)
 }
 
-/// Finds reachable HTTP APIs among the agents named with `-agent-addr` and a sample of the others.
-/// For the sample, it assumes the same port as that of `entry`, the agent at `-http-addr`.
+/// Returns HTTP clients for those of Consul's client agents whose API this machine can reach.
+///
+/// It tries every agent whose address the operator has given with `-agent-addr`. A pool can be too
+/// large to try all of the remaining `agents`, so it tries only a sample of them. It assumes that
+/// their API has the same port as that of `entry`, the agent at `-http-addr`.
 pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> AgentApis {
     let given_addresses: HashMap<&str, &str> = flags.map("agent-addr").collect();
     let entry_info = consul::get::<AgentInfo>(entry, "/v1/agent/self").await;

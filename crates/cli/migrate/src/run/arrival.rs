@@ -24,8 +24,12 @@ use crate::listed;
 use crate::servers::{Routes, ServerApis, Servers};
 use crate::target::Tribune;
 
-/// The base time to wait for all agents to reach the new servers. An idle agent sends its network
-/// coordinate at least every 30 seconds, and the servers store coordinates in batches.
+/// How long to wait for all of Consul's client agents to reach Tribune's servers, before adding
+/// `ARRIVAL_TIME_PER_AGENT` for each agent.
+///
+/// An idle agent may show that it has reached the servers only by sending them its network
+/// coordinate. It does so at least every 30 seconds, and the servers need a little longer to store
+/// it.
 const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
 /// Extra waiting time, per agent in the pool, for all agents to reach Tribune's servers.
 ///
@@ -54,9 +58,10 @@ struct Evidence {
     requests: HashMap<String, RequestResult>,
     /// The IP addresses of the agents whose calls one of the new servers has answered.
     served: HashSet<IpAddr>,
-    /// The nodes' network coordinates when they were first read from Tribune. They may come from
-    /// Consul's snapshot, so only a later change proves that an agent has reached Tribune's
-    /// servers.
+    /// The nodes' network coordinates when we first read them from Tribune. Each agent regularly
+    /// sends its coordinate to the servers, so a change since then proves that the agent has
+    /// reached Tribune's servers. These first values prove nothing, because they may come from
+    /// Consul's snapshot.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
     /// The agents whose coordinate differs from the one in `first_coordinates`.
     with_new_coordinate: BTreeSet<String>,
@@ -208,9 +213,9 @@ impl Evidence {
         }
     }
 
-    /// Reads the network coordinates of all nodes, since a changed coordinate proves that an agent
-    /// has reached Tribune's servers. Unlike `ask_servers`, this needs only one server, and
-    /// identifies agents by name instead of by address.
+    /// Reads the network coordinates of all nodes from a Tribune server. Only a node's own agent
+    /// sends its coordinate to the servers. So if a coordinate has changed since our first read,
+    /// that agent has reached Tribune's servers.
     async fn read_coordinates(&mut self, server: &Client) {
         if let Ok(entries) = consul::get(server, "/v1/coordinate/nodes").await {
             self.note_coordinates(entries);

@@ -43,9 +43,12 @@ pub(super) struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// Runs the checks that precede a migration. If they pass, this makes Tribune's servers refuse
-    /// writes and hide from Consul's agents. Returns the initial record of the migration's
-    /// progress.
+    /// Runs the checks that precede a migration from Consul, and returns the initial record of the
+    /// migration's progress.
+    ///
+    /// If the checks pass, this also puts Tribune into `Mode::Withdrawn`. Its servers then refuse
+    /// writes and do not advertise themselves as servers in gossip, so that no agent uses them
+    /// before they have Consul's data.
     pub async fn run(&self, console: &mut Console) -> Result<Journal, Failure> {
         let report = self.tribune.report().await?;
         let old_servers = self.running_consul_servers(&report).await?;
@@ -115,12 +118,13 @@ impl Checks<'_> {
     /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
     /// ready for the migration to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
-        // Refuse to migrate from Consul to Tribune if Tribune is in `Mode::Standby`. That mode is
-        // set by `migrate back`, which moves the data in the opposite direction. Tribune may then
-        // have newer data than Consul, and we would overwrite it with Consul's.
+        // Refuse to migrate from Consul to Tribune if Tribune is in `Mode::Standby`. In that mode,
+        // Tribune has been serving the datacenter, and its writes have been paused, as `migrate
+        // back` does before it copies the data to Consul. If that copy is unfinished, we would
+        // overwrite Tribune's data with older data from Consul.
         //
-        // This does not block a normal migration, because a cluster that is waiting for Consul's
-        // data is in `Mode::Withdrawn`.
+        // A new Tribune cluster that waits for Consul's data also refuses writes, but has a
+        // different mode, `Mode::Withdrawn`.
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
         }
@@ -231,8 +235,10 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
     if let Some(name) = in_raft.find(|name| !servers.contains_key(*name)) {
         return Err(Failure::text(Halt::UnknownVoter(name.clone()).to_string()));
     }
-    // Every Raft port must accept connections now. Otherwise a firewall that rejects them would
-    // later look like a stopped server.
+    // When the migration stops Consul's servers, it takes a refused connection to the Raft port as
+    // proof that a server has stopped. A firewall that rejects our connections would look the same,
+    // and Tribune could take over while Consul still accepts writes. To rule that out, check now
+    // that every running server accepts a connection.
     let mut unreachable = servers::probe(servers, &[]).await;
     unreachable.retain(|_, liveness| *liveness != Liveness::Running);
     if unreachable.is_empty() {

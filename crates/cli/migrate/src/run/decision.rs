@@ -18,8 +18,11 @@ use crate::listed;
 use crate::servers::Liveness;
 
 /// The state of the Consul and Tribune clusters, as observed just before the next migration step is
-/// chosen. `raft` is always read after `servers`, so it includes everything that Consul committed
-/// before a server was seen to be stopped.
+/// chosen.
+///
+/// The order of the observations matters. We first check which of Consul's servers are running, and
+/// then read the Raft state of Consul's leader. In the opposite order, Consul could commit a write
+/// between the two, just before its followers stop, and we would miss that write.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     /// True if Tribune accepts writes.
@@ -85,7 +88,9 @@ pub(super) struct Saved {
     pub last_log_index: u64,
     /// Whether this command has restored the snapshot into Tribune.
     pub is_restored: bool,
-    /// Whether the snapshot was confirmed, after the restore, to contain every acknowledged write.
+    /// Whether we have confirmed that the snapshot contains every write that Consul has
+    /// acknowledged to a client. We check that after restoring the snapshot into Tribune, just
+    /// before we stop Consul's leader.
     pub is_verified: bool,
 }
 
@@ -96,7 +101,9 @@ pub(super) enum Step {
     /// Announces by gossip that these Consul servers have stopped, so that client agents stop
     /// sending requests to them.
     Announce(Vec<String>),
-    /// Records on disk which server leads Consul, before it loses its quorum.
+    /// Records on disk which server is Consul's leader. The migration is about to stop the
+    /// followers, after which Consul has no leader. We must then still know which server to take
+    /// the snapshot from, because only the last leader is sure to have every committed write.
     RecordLead(Lead),
     /// Stops Consul's remaining followers, so that only the leader is left running. Consul loses
     /// its quorum, and writes fail from this step on.
@@ -108,10 +115,12 @@ pub(super) enum Step {
     Discard,
     /// Loads the snapshot that was saved from Consul into Tribune's cluster.
     Restore,
-    /// Records on disk that Consul's saved snapshot has every acknowledged write, and then stops
-    /// Consul's leader.
+    /// Stops Consul's leader, its last running server. Before that, it records on disk that the
+    /// saved snapshot has every write that Consul has acknowledged. Only the leader can confirm
+    /// this, so a restarted command could not find it out afterwards.
     StopLeader(String),
-    /// Makes Tribune accept writes.
+    /// The last step of the migration. Tribune has refused writes while it received Consul's data,
+    /// and is now told to accept them.
     Serve,
     Done,
     Wait(Wait),
@@ -207,17 +216,19 @@ pub(super) enum Stage {
 /// Checks that a migration can be undone, so that restarting Consul's servers loses no writes. That
 /// is only safe if Tribune has not accepted writes since the migration began.
 ///
-/// `report` is Tribune's current mode (whether it accepts writes), or `None` if Tribune does not
-/// answer. `mode_index` is the index at which that mode had last changed when the migration began.
+/// The migration begins by putting Tribune into a mode that refuses writes, and `mode_index` is the
+/// index of that mode's last change. So any later change of mode may have let writes in. `report`
+/// describes Tribune's current mode, and is `None` if Tribune does not answer.
 pub(super) fn check_undo(
     stage: Stage,
     mode_index: u64,
     report: Option<&ModeReport>,
 ) -> Result<(), Halt> {
-    // `report.index` is the index of the last change to Tribune's mode, which says whether Tribune
-    // accepts writes. If it still equals `mode_index`, its value at the start of the migration,
-    // then Tribune has not accepted writes since. We believe that only from a server that has a
-    // leader, because any other server may be out of date.
+    // This closure returns true if `report` proves that Tribune has accepted no writes during the
+    // migration. At the start, Tribune was in a mode that refuses writes, which was set at
+    // `mode_index`. It has stayed in that mode if `report.index`, the index of the last change of
+    // mode, is still the same. We believe that only from a server that has a leader, because any
+    // other server may be out of date.
     let is_confirmed = |report: &ModeReport| report.has_leader && report.index == mode_index;
     let tribune_has_served = report.is_some_and(|report| has_served(report, stage, mode_index));
     if stage == Stage::Complete || tribune_has_served {
@@ -232,10 +243,9 @@ pub(super) fn check_undo(
 /// Whether `report` shows that Tribune has been open for writes at any time since the migration
 /// began. `mode_index` is the value that `report.index` had at that beginning.
 fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
-    // Tribune's mode says whether the cluster accepts writes, and `report.index` is the index at
-    // which the mode last changed. `mode_index` is the value that this index had when the migration
-    // started. If the mode has changed since, Tribune may have accepted writes in between, so
-    // return true.
+    // When the migration started, Tribune was in a mode that refuses writes, which was set at
+    // `mode_index`. `report.index` is the index of the latest change of mode. If it is higher,
+    // Tribune may have accepted writes for a while, even if it refuses them again by now.
     //
     // At `Stage::Idle` no migration is under way, so `mode_index` means nothing, and we skip the
     // comparison.
@@ -243,13 +253,17 @@ fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
     if has_mode_changed {
         return true;
     }
-    // A lagging server may still report `Serving` from before the migration. Believe it only if it
-    // has a leader, or has applied the change of mode with which the migration began.
+    // Tribune may have been in `Mode::Serving` before the migration, until the migration made it
+    // refuse writes at `mode_index`. A server that is cut off from its cluster may have missed that
+    // change, and still report the old mode. So believe a server only if it is in contact with a
+    // leader, or has applied the change.
     let is_current = report.has_leader || report.index >= mode_index;
     is_current && report.mode == Mode::Serving
 }
 
-/// Chooses the next step. No Consul server is stopped while Tribune has no leader.
+/// Chooses the next step of the migration. If that step would stop a Consul server while Tribune
+/// has no leader, we wait instead. Tribune could not take over, so the datacenter might be left
+/// without working servers.
 pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
     match next_if_tribune_has_leader(facts, progress) {
         Step::StopSpare(_) | Step::StopFollowers(_) | Step::StopLeader(_)
@@ -343,19 +357,22 @@ fn before_freeze(
     // The leader votes too.
     let votes = voting_followers.count() + 1;
     let quorum = raft.voters.len() / 2 + 1;
-    // The leader saved in `progress` has already lost its quorum, so Consul accepts no more writes.
-    // Go on and stop the remaining followers.
+    // Too few of Consul's voters are running for a quorum, so Consul accepts no more writes. We can
+    // go on and stop the remaining followers, provided that `raft` comes from the leader that the
+    // migration recorded before the quorum was lost. Only that server is sure to have every
+    // committed write for the snapshot.
     if votes < quorum && progress.is_last_leader(raft) {
         return Step::StopFollowers(followers);
     }
     if votes < quorum || !raft.is_leader {
         return Step::Wait(Wait::NoLeader);
     }
-    // Stopping the last followers costs Consul its quorum, and writes fail from then on. To keep
-    // that outage short, do everything else first:
+    // The migration is about to stop Consul's followers. That costs Consul its quorum, and writes
+    // fail from then on. To keep the outage short, do everything else first:
     // 1. Stop the servers that the quorum does not need.
     // 2. Tell the agents by gossip that those servers have stopped.
-    // 3. Save which server is the leader, with its term and commit index.
+    // 3. Save to disk which server is the leader, because the final snapshot must come from that
+    //    server.
     let has_spare_vote = votes > quorum;
     let spare = followers
         .iter()

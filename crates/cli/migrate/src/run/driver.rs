@@ -24,7 +24,8 @@ use crate::{consul, interruptible, listed, seconds, since};
 
 /// How long gossip takes to reach all agents of a large pool.
 const GOSSIP_TIME: Duration = Duration::from_secs(2);
-/// A wait is reported to the operator only once it has lasted this long.
+/// When the migration has to wait, for example for the election of a leader, it prints the reason
+/// only after this long. That keeps brief delays out of the output.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Driver<'a> {
@@ -153,8 +154,10 @@ impl<'a> Driver<'a> {
         };
         let running = facts.with(Liveness::Running);
         let stopped = facts.with(Liveness::Stopped);
-        // Agents may still call a stopped server until its stop is announced. If a server comes
-        // back, its next stop must be announced again.
+        // Agents keep calling a stopped Consul server until they learn that it is down. So the
+        // migration has Tribune tell them by gossip, and `announced` lists the servers for which it
+        // has done so. Remove any server that is no longer known to be stopped, so that the agents
+        // are told again when it next stops.
         self.announced.retain(|name| stopped.contains(name));
         facts.lingering.extend(
             stopped
@@ -271,12 +274,13 @@ impl<'a> Driver<'a> {
         }))
     }
 
-    /// Records that the saved snapshot has every write that Consul has acknowledged.
+    /// Records that the snapshot saved from Consul has every write that Consul has acknowledged.
     ///
-    /// This sets two flags. `is_verified` says that the snapshot was complete when we checked, and
-    /// is saved to disk. `trusts_snapshot` says that it is still complete, and is kept only in
-    /// memory. If this command exits, someone could start Consul and write to it before the command
-    /// runs again.
+    /// This sets two flags, and Tribune may take over only if both are set. `is_verified` says that
+    /// the snapshot was complete when we checked, and is saved to disk. `trusts_snapshot` says that
+    /// it is still complete, and is deliberately not saved. If this command exits, someone could
+    /// start Consul and write to it, so the next run must not assume that the snapshot is still
+    /// complete.
     fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
         let saved = self.journal.progress.saved.clone();
         if let Some(saved) = saved.filter(|saved| !saved.is_verified) {

@@ -22,7 +22,9 @@ enum TestResult {
         silent: usize,
         alive: usize,
     },
-    /// The server's HTTP API cannot be used, or gossip is not encrypted.
+    /// We could not test whether the pool's members reach this server. The test asks the server,
+    /// through its HTTP API, to collect the gossip keys of all members. That is impossible if we
+    /// cannot use the API, or if gossip is not encrypted.
     Untested,
 }
 
@@ -84,9 +86,12 @@ async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<Tes
     })
 }
 
-/// Counts the members of the gossip pool that are alive. This asks Consul's leader, because a
-/// Tribune server would miss exactly the members that cannot reach it: it may already consider them
-/// failed.
+/// Counts the members of the gossip pool that are alive. We expect this many members to answer when
+/// we test whether they can reach a Tribune server.
+///
+/// The count must come from Consul's leader. The Tribune server may already consider a member
+/// failed if the two cannot reach each other. With the server's own count, the test would pass
+/// despite that member.
 async fn count_alive(consul_leader: &Client) -> Result<usize, Failure> {
     let members = consul::members(consul_leader).await?;
     Ok(members.iter().filter(|member| member.is_alive()).count())

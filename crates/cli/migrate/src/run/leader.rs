@@ -142,7 +142,8 @@ fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
         is_leader: stats.get("state")? == "Leader",
         term: number("term")?,
         last_log_term: number("last_log_term")?,
-        // The log reaches at least as far as its last committed entry.
+        // Raft guarantees that the last log index is at least the commit index. Consul reports the
+        // two as separate statistics, so we enforce that here instead of relying on them to agree.
         last_log_index: number("last_log_index")?.max(commit_index),
         commit_index,
         is_applied: number("applied_index")? >= commit_index && number("fsm_pending")? == 0,

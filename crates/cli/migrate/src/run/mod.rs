@@ -221,8 +221,10 @@ async fn await_agents(
     if journal.agents.is_empty() {
         return Ok(());
     }
-    // All of these agents have reached Tribune's servers. Forget them, so that running the command
-    // again does not report a later failure of one of them as a failed migration.
+    // `journal.agents` is the saved list of Consul's client agents that must reach Tribune's
+    // servers for the migration to succeed. All of them have done so. Clear the list, so that
+    // running this command again does not report a failed migration just because one of them has
+    // gone down since.
     journal.agents.clear();
     directory.store(JOURNAL, &journal)
 }
@@ -239,9 +241,10 @@ async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     if !alive.is_empty() {
         return Err(Failure::text(Halt::BothRun(alive).to_string()));
     }
-    // Tribune accepts writes, but it has never restored a snapshot, so no migration has taken
-    // place. New Tribune servers refuse writes if they find Consul's servers in their gossip pool.
-    // Since the Tribune servers accept writes, they must have been started outside Consul's pool.
+    // A migration always restores Consul's snapshot into Tribune. If Tribune has never restored
+    // one, it accepts writes without having Consul's data, so we must not report success. The
+    // likely cause is that its servers were started outside Consul's gossip pool, and the error
+    // message says how to fix that.
     if report.restored_backup_index.is_none() {
         return Err(Failure::text(NOT_IN_POOL));
     }
@@ -318,9 +321,9 @@ async fn start_consul_servers(
     let is_started =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
-        // We are waiting for Consul's servers to start, except for those that the operator has
-        // named with `-stopped`. `is_started` already treats those as started, so `ask_for_rest`
-        // gets an empty list of servers to skip (`NONE_SWITCHED_OFF`).
+        // Have each of Consul's servers started if it is not running yet, by the operator or by the
+        // operator's start command. The operator can name servers with `-stopped` whose machines
+        // will stay off. `is_started` accepts those too, so that we do not wait for them.
         let not_running = starts
             .ask_for_rest(console, servers, NONE_SWITCHED_OFF, is_started)
             .await?;

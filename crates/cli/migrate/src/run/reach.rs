@@ -53,9 +53,12 @@ pub(super) struct PortTests {
 #[derive(Debug, Default)]
 struct PortTest {
     blocked: Vec<SocketAddr>,
-    /// The agent's bind address, or `None` if it binds all addresses. With `None`, the operating
-    /// system chooses the source address, so the agent's test connections come from the same
-    /// address as its RPCs.
+    /// The agent's bind address, from which it will send its RPCs to Tribune's servers. A firewall
+    /// may filter by source address, so a test of the servers' ports is conclusive only if it
+    /// connects from this address too.
+    ///
+    /// `None` if the agent binds to all addresses. The operating system then chooses the source
+    /// address for all of the agent's connections.
     bind_ip: Option<IpAddr>,
     /// True if the agent made a test connection from an address other than its bind address. Its
     /// RPCs will come from the bind address, so a firewall may treat them differently.
@@ -134,14 +137,13 @@ impl PortTests {
         self.by_this_command.extend(results);
     }
 
-    /// Returns the source address that this command should use to test, on behalf of `agent`,
-    /// whether Tribune's ports are reachable. That is the agent's bind address. Only the agent's
-    /// HTTP API reveals the bind address, so if we could not use that API, we assume the agent's
-    /// gossip address.
+    /// If `agent` runs on the same machine as this command, the command can test Tribune's ports by
+    /// connecting from the address that the agent will use for its RPCs. This returns that address,
+    /// which is the agent's bind address.
     ///
-    /// Returns `None` if the agent binds to all addresses. We know that only if the agent has
-    /// already tried the ports itself. It did so from the same source address that its RPCs will
-    /// have, so this command need not test again.
+    /// We have read the bind address from the agent's HTTP API if we could use that API. Otherwise
+    /// we assume that it equals the agent's gossip address. Returns `None` if the API has reported
+    /// that the agent binds to all addresses.
     fn bind_ip_of(&self, agent: &Member) -> Option<IpAddr> {
         match self.test_of(&agent.name) {
             Some(test) => test.bind_ip,
@@ -263,7 +265,9 @@ async fn try_agent(
     Ok(test)
 }
 
-/// Returns a client for the agent `name`, with a temporary token that is valid only for that agent.
+/// Returns an HTTP client for the Consul agent `name`, with a temporary ACL token that grants
+/// permissions only on that agent. We do not send the operator's management token, because whoever
+/// controls the agent's machine could steal it.
 async fn with_own_token(name: &str, api: &Client, leader: &Client) -> Result<Client, Error> {
     let policy = TemporaryPolicy::create(leader, name).await?;
     let mut attempt = 1;

@@ -14,8 +14,9 @@ use crate::plan::survey::PolicyLink;
 
 const POLICY_PREFIX: &str = "tribune-migrate-trial-";
 const DESCRIPTION: &str = "Lets `tribune migrate run` try one agent. It is safe to delete";
-/// The lifetime of a temporary token. It is long enough for an agent to try all ports of Tribune's
-/// servers, even if every connection times out.
+/// The lifetime of a temporary ACL token. Before a migration, we use such a token to ask a Consul
+/// agent to connect to each port of Tribune's servers, in order to find firewalls in between. The
+/// token must outlast that test, even if every connection times out.
 const TOKEN_TTL: &str = "5m";
 
 /// A policy for one agent, as Consul has stored it.

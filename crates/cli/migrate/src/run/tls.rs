@@ -56,7 +56,8 @@ enum TrustError {
     Request(#[from] tribune_client::Error),
 }
 
-/// Why the agents and a new server would refuse each other.
+/// Why TLS connections between Consul's client agents and a Tribune server would fail after the
+/// migration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum Mismatch {
     #[error("its certificate comes from another CA than the certificate of Consul's leader")]
@@ -165,9 +166,12 @@ async fn trusted_cas(api: Option<&Client>) -> Result<Vec<String>, TrustError> {
     Ok(cas.map(|certificate| certificate.subject).collect())
 }
 
-/// Checks that a Tribune server's certificate `new` can replace the Consul server's certificate
-/// `old`. Also checks that the Tribune server trusts the CA of `old`, unless `trusted_cas` is
-/// empty.
+/// Checks that Consul's agents, which accept the Consul server's certificate `old`, would also
+/// accept the Tribune server's certificate `new`.
+///
+/// Also checks that the issuer of `old` is among `trusted_cas`, the CAs that the Tribune server
+/// trusts. If the caller could not read that list, it passes an empty one, and this second check is
+/// skipped.
 fn compare(
     old: &ServerCertificate,
     new: &ServerCertificate,

@@ -76,7 +76,9 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
             secret => DefaultToken::Known(Token::new(secret)),
         };
     }
-    // This read needs no permission, so only a token that the cluster does not know gets 403.
+    // We still do not know whether the server has a default token, which it would apply to our
+    // requests because they carry no token. To find out, make a read that needs no permissions. It
+    // fails with 403 only if the server applies a default token that does not exist in the cluster.
     match anonymous
         .get("/v1/catalog/node/-?stale")
         .timeout(consul::ANSWER_TIME_MAX)
@@ -133,7 +135,8 @@ fn describe_difference(difference: Difference<'_>, sides: Sides<'_>) -> Finding 
 /// A setting that differs, with its value on the old and on the new servers.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Difference<'a> {
-    /// The configuration keys that determine the setting. The first one is its name.
+    /// The configuration keys that control the security setting on which Consul's and Tribune's
+    /// servers differ. Messages use the first key as the setting's name.
     keys: &'static [&'static str],
     old: &'a str,
     new: &'a str,

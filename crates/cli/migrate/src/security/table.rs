@@ -7,8 +7,9 @@
 
 use tribune_archive::ConsulVersion;
 
-/// The JSON pointer to the gossip key in `DebugConfig`. An agent hides the key, so
-/// [`super::SecuritySettings`] fills in from the agent's statistics whether it has one.
+/// The JSON pointer to the gossip encryption key in an agent's `DebugConfig`. The agent shows
+/// "hidden" there whether or not it has a key. [`super::SecuritySettings`] therefore replaces that
+/// value with a boolean from the agent's statistics, which says whether gossip is encrypted.
 pub(super) const GOSSIP_KEY: &str = "/EncryptKey";
 // The JSON pointers that show whether ACLs, HTTPS and gRPC with TLS are in use.
 const ACL: &str = "/ACLsEnabled";

@@ -47,7 +47,7 @@ pub(super) enum DefaultToken {
     /// The server has a default token, but its cluster does not know that token. This is normal for
     /// a Tribune server until Consul's snapshot has been restored.
     Unresolved,
-    /// The server has not reported whether it has a token.
+    /// We could not find out whether the server has a default ACL token (`acl.tokens.default`).
     Unknown,
 }
 
