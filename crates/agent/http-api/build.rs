@@ -14,7 +14,9 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const MAIN: &str = "src/app.js";
 /// The module that imports the third-party libraries. It is served separately, not bundled.
 const LIBRARIES: &str = "src/lib.js";
-/// The folder of the Chinese translations. They are loaded on demand, but are not bundled.
+/// The folder of the web UI's Chinese translations. Most of the UI's JavaScript modules are
+/// combined into a few large scripts, but the agent serves these files individually. A browser
+/// fetches them only when it needs them.
 const TRANSLATIONS: &str = "zh/";
 /// A chain of imports that is longer than this is taken to be a cycle.
 const IMPORT_DEPTH_MAX: usize = 50;
@@ -113,14 +115,18 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     let prelude = "import * as libraries from './lib.js';\nconst modules = [libraries];\n";
     let mut main = Bundle::new(ui, prelude.to_owned(), vec![ui.join(LIBRARIES)]);
     main.add_entry(&ui.join(MAIN))?;
-    // The scripts that are loaded on demand import the shared modules from the main script, under a
-    // name that contains a hash of the main script. After an upgrade, an old browser tab therefore
-    // fails to load a new page's script, instead of mixing two versions.
+    // The web UI consists of a main script, and of page scripts that the browser loads when the
+    // user opens a page. Page scripts import shared modules from the main script.
+    //
+    // Put a hash of the main script into the name of that export. After an upgrade, a browser tab
+    // that still runs the old main script then fails to load a new page script, instead of mixing
+    // code from two versions.
     let mut hasher = DefaultHasher::new();
     main.code.hash(&mut hasher);
     let export_name = format!("modules_{:x}", hasher.finish());
     let code = format!("{}export {{ modules as {export_name} }};\n", main.code);
-    // The first module is `LIBRARIES`, which is not bundled.
+    // List the source files whose code is contained in the main script. Skip the first entry,
+    // `src/lib.js`: the main script only imports that file, so it must still be served separately.
     let sources = main.modules[1..].to_vec();
     let mut scripts = vec![Script {
         path: MAIN.to_owned(),

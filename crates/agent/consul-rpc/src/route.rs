@@ -81,9 +81,11 @@ impl<'a> RouteRequest<'a> {
         }
     }
 
-    /// Appends a name or an id to the path as one segment. The name is percent-encoded, so a slash
-    /// in it cannot lead to another route. A name can still match a fixed segment, such as `self`
-    /// in `/v1/acl/token/self`.
+    /// Appends a name or an id to the URL path as one segment. The name is percent-encoded, so that
+    /// a slash in it does not start a further segment.
+    ///
+    /// Callers must not assume that every name leads to the same HTTP route. For example, appending
+    /// the id `self` to `/v1/acl/token` selects the separate route `/v1/acl/token/self`.
     #[must_use]
     pub fn name(mut self, name: &str) -> Self {
         if !self.path.ends_with('/') {

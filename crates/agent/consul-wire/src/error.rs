@@ -49,8 +49,9 @@ pub enum RpcError {
     Denied,
     #[error("msgpack error: {0}")]
     Codec(#[from] CodecError),
-    /// The server refuses to sign the agent's own certificate until an operator changes a setting
-    /// or a token.
+    /// A Consul agent has asked for a TLS certificate for its node, and the server has refused to
+    /// sign one. Retrying does not help until an operator fixes the cause, for example by enabling
+    /// `auto_encrypt.allow_tls` or by giving the agent a valid ACL token.
     #[error("{0}")]
     Uncertified(String),
     /// Any other error, with the text that Consul's servers use for it.
@@ -66,8 +67,9 @@ impl RpcError {
     /// Converts an error response of the HTTP API to the error for a Consul agent's RPC call.
     ///
     /// Consul's agents retry a call if its error says that there is no leader. A failed write may
-    /// already have been applied, so its error is reworded to prevent a retry. The exception is a
-    /// write that was refused because the cluster is in standby (a mode that refuses writes).
+    /// already have been applied, so its error is reworded to prevent a retry. The error of a
+    /// cluster in standby (a mode that refuses all writes) is left unchanged, because nothing was
+    /// written and a retry is safe.
     pub fn of_route(reply: &tribune_http_server::Reply, is_write: bool) -> RpcError {
         let text = String::from_utf8_lossy(&reply.body).into_owned();
         let error = HttpError {
@@ -76,8 +78,10 @@ impl RpcError {
         };
         match RpcError::from(error) {
             RpcError::NoLeader { .. } if is_write => RpcError::Unconfirmed,
-            // Consul's agents retry every call whose error contains `messages::NO_LEADER`. This
-            // write may have been applied, so those words are replaced.
+            // Consul's agents retry every call whose error contains the exact text of
+            // `messages::NO_LEADER`. This write may already have been applied, and a retry would
+            // apply it twice. So say the same thing in different words, which the agents do not
+            // recognise.
             RpcError::Failed(text) if is_write => {
                 RpcError::Failed(text.replace(messages::NO_LEADER, "the cluster has no leader"))
             }

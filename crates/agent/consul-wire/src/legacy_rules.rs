@@ -19,17 +19,21 @@ use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, Token
 use crate::msgpack::RawBytes;
 use crate::{Reply, RpcError};
 
-/// The maximum number of exact-name rules in a token. The legacy ACL format has only prefix rules,
-/// so each exact-name rule expands to 257 of them (about 10 KiB): one for the name, and one for
-/// each byte that could follow it.
+/// The maximum number of exact-name rules in a token that can be converted to Consul's legacy ACL
+/// format. The limit keeps the converted rules from growing too large.
+///
+/// The legacy format has only prefix rules. A rule for exactly `web` therefore becomes a rule for
+/// the prefix `web`, plus 256 rules that cancel it for longer names: `weba`, `webb` and so on, for
+/// every possible byte. Together they take about 10 KiB.
 const EXACT_RULES_MAX: usize = 256;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct RulesReply {
     e_tag: String,
-    /// The default policy, `manage` or `deny`. It only decides whether the token may manage ACLs,
-    /// because the `policy` field has an explicit rule for every other resource.
+    /// The base policy that the Consul agent applies when no rule in `policy` matches. `policy` has
+    /// rules for everything except the management of ACLs, for which the legacy format has no rule.
+    /// So this is `manage` if the token may manage ACLs, and `deny` otherwise.
     parent: &'static str,
     policy: LegacyPolicy,
     #[serde(rename = "TTL")]
@@ -52,11 +56,13 @@ struct LegacyPolicy {
     sessions: Vec<PrefixRule>,
 }
 
-/// Builds the reply for a token with these permissions. The agent caches the reply for `ttl`.
+/// Builds the reply to the RPC `ACL.GetPolicy`, with which an old Consul agent asks for the rules
+/// of a token. `ttl` tells that agent how long it may cache the rules.
 ///
 /// # Errors
-/// Fails if access control is off, or if the token has more than `EXACT_RULES_MAX` rules that match
-/// an exact name rather than a prefix.
+/// Fails if access control is off, or if the token has more than `EXACT_RULES_MAX` rules for exact
+/// names. The legacy format needs 257 prefix rules to express each of those, so the reply would be
+/// too large.
 pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError> {
     let verdicts = Verdicts::new(permissions.rules().ok_or(Denial::Disabled)?)?;
     let id = format!("{:016x}", permissions.fingerprint());
@@ -87,13 +93,14 @@ pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError
     })
 }
 
-/// Translates a token's ACL rules to Consul's legacy format, which has only prefix rules.
+/// Holds a token's ACL policies, and translates them to Consul's legacy format, which has only
+/// prefix rules.
 ///
-/// A rule for exactly the name `web` has to become a rule for the prefix `web`. Its access level is
-/// computed from all of the token's rules (`by_all_rules`). But that prefix also matches longer
-/// names, which the original rule did not. So further rules are added for the prefixes `weba`,
-/// `webb` and so on. Their access level is computed from the token's prefix rules alone
-/// (`by_prefixes`).
+/// A rule for exactly the name `web` has to become a rule for the prefix `web`. The authorizer
+/// `by_all_rules` computes its access level. But that prefix also matches longer names, which the
+/// original rule did not. So we add a rule for `web` followed by each of the 256 possible bytes.
+/// The authorizer `by_prefixes` computes the access level of those rules, and ignores the token's
+/// exact-name rules.
 struct Verdicts<'a> {
     policies: &'a [NamedRules],
     by_all_rules: Authorizer,
@@ -118,7 +125,11 @@ impl<'a> Verdicts<'a> {
         })
     }
 
-    /// Expands the token's rules for one kind of resource into prefix rules, sorted by prefix.
+    /// Converts the token's rules for one kind of resource to Consul's legacy format, which has
+    /// only prefix rules. The result is sorted by prefix.
+    ///
+    /// A rule for exactly `web` becomes a rule for the prefix `web`, plus rules for `weba`, `webb`
+    /// and so on, which cancel it for longer names.
     fn rules(&self, resource: Resource) -> Vec<PrefixRule> {
         // The empty prefix matches every name, so its rule states the default access.
         let mut prefixes = vec![Vec::new()];
@@ -141,10 +152,13 @@ impl<'a> Verdicts<'a> {
 
         let mut rules = Vec::with_capacity(prefixes.len());
         for prefix in prefixes {
-            // Choose the rules that decide the access level of this prefix. If the token has a rule
-            // for exactly this name, such as `web`, use all of its rules. For any other prefix,
-            // such as `weba`, use only its prefix rules, so that the rule for `web` does not affect
-            // longer names.
+            // Each `prefix` becomes one rule in Consul's legacy format, in which the longest
+            // matching prefix wins. If the token has a rule for exactly the name `web`, then
+            // `prefixes` contains `web`, and also `web` followed by each possible byte.
+            //
+            // The prefix `web` therefore wins only for the name `web` itself, and its access level
+            // must take the exact-name rule into account. For a prefix such as `weba`, only the
+            // token's prefix rules count.
             let authorizer = if exact_names.contains(prefix.as_slice()) {
                 &self.by_all_rules
             } else {

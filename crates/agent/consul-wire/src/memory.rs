@@ -55,12 +55,13 @@ pub fn count_shared(api: &Api, address: SocketAddr, bytes: Bytes) -> Result<Byte
     Ok(held(bytes, reservation))
 }
 
-/// Charges a long reply to the memory budget until it has been sent. A reply whose bytes are shared
-/// between several calls has already been charged, and is skipped. The returned `Transfer` signals
-/// when to abort the sending, because the agent reads slowly and the memory is needed.
+/// Charges a long RPC reply to the memory budget until it has been sent. A reply whose bytes are
+/// shared between several calls has already been charged, and is skipped. The returned `Transfer`
+/// signals when to abort the sending, because the agent reads slowly and the memory is needed.
 ///
 /// # Errors
-/// Fails if the budget is exhausted, unless the reply belongs to a write.
+/// Fails if the budget is exhausted. The reply to a write never fails in this way, because the
+/// client would then repeat a write that has already been applied.
 pub fn count_reply(
     budget: &Arc<MemoryBudget>,
     address: SocketAddr,

@@ -48,10 +48,14 @@ pub struct MessageReader<R> {
     address: SocketAddr,
 }
 
-/// The share of the memory budget that a long value holds while it arrives.
+/// The memory that is reserved for one large MessagePack value while it is read from the network.
+/// The reservation comes from a budget that all incoming requests share, which limits their total
+/// memory.
 struct BudgetShare {
     reservation: Reservation,
-    /// Measures how fast the peer sends, and signals when the reservation is revoked.
+    /// Measures how fast the peer sends its message. If the peer is slow and other requests need
+    /// the memory, the memory budget revokes `reservation`, and signals that through this
+    /// `Transfer`.
     transfer: Arc<Transfer>,
 }
 

@@ -31,8 +31,11 @@ pub struct CallOptions {
 }
 
 impl CallOptions {
-    /// Decodes the options from the arguments of any method. Some methods pack several values into
-    /// one string, and then the options are in the last of those values.
+    /// Decodes the token, the datacenter and the read options from the arguments of any RPC method.
+    ///
+    /// The arguments are usually one MessagePack struct. Some `ConfigEntry.*` methods instead send
+    /// a byte string that contains several MessagePack values in a row. The options are then in the
+    /// last of those values.
     ///
     /// # Errors
     /// Fails if the arguments are malformed, or if an option has the wrong type.

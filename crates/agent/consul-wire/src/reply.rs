@@ -79,8 +79,10 @@ impl Reply {
         })
     }
 
-    /// Wraps the reply in the packed form that some methods use: one MessagePack string that
-    /// contains the encoded values `before`, followed by this reply.
+    /// Wraps this reply in one MessagePack string, as Consul's `ConfigEntry.*` methods require.
+    ///
+    /// `before` holds any encoded values that must precede the reply inside that string. For
+    /// example, `ConfigEntry.List` first sends the number of entries and their kind.
     pub fn packed(self, before: &[u8]) -> Result<Reply, RpcError> {
         let length = u32::try_from(before.len() + self.start.len() + self.rest.len());
         let mut start = vec![Marker::Str32.to_u8()];
@@ -103,7 +105,8 @@ pub struct QueryMeta {
     pub last_contact_ns: u64,
     #[serde(rename = "ResultsFilteredByACLs")]
     pub is_filtered: bool,
-    /// This field and `backend` stay empty, because the agent fills them in itself.
+    /// The consistency mode of the read, such as `stale`. Tribune leaves this field and `backend`
+    /// empty, because the Consul agent that receives the reply sets both itself.
     consistency_level: &'static str,
     backend: u8,
     /// Always false, because Tribune sends the rows even if they have not changed.
@@ -116,7 +119,8 @@ impl From<Meta> for QueryMeta {
             // With index 0, the agent's next call would not block.
             index: meta.index.max(1),
             known_leader: meta.known_leader,
-            // The agent reads this duration as a signed number.
+            // Cap the duration at `i64::MAX`. The Consul agent decodes it as a signed number, which
+            // cannot hold a larger value.
             last_contact_ns: meta
                 .last_contact_ms
                 .saturating_mul(NANOS_PER_MILLI)

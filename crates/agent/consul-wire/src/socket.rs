@@ -34,7 +34,9 @@ pub struct Socket {
     needs_flush: bool,
     /// True until yamux has written its first frame.
     is_first_frame: bool,
-    /// A stream takes one permit for each byte that it queues. `poll_write` returns the permits.
+    /// Limits how many bytes the yamux streams may queue for sending, because yamux itself sets no
+    /// limit. A stream must acquire one permit for each byte that it queues. `poll_write` releases
+    /// those permits when yamux passes the bytes to this socket.
     pub send_credit: Arc<Semaphore>,
     /// Set whenever bytes arrive.
     pub has_received: Arc<AtomicBool>,
@@ -116,7 +118,11 @@ impl futures_util::AsyncWrite for Socket {
         Poll::Ready(Ok(bytes.len()))
     }
 
-    /// Does nothing, so that frames are batched. The next `poll_read` sends them.
+    /// Deliberately does nothing. yamux flushes after every frame, which would cause many small
+    /// writes.
+    ///
+    /// The buffered frames are sent by `poll_read` instead. yamux always reads once it has nothing
+    /// more to write, so no frame is left waiting.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

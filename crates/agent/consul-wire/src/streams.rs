@@ -20,7 +20,9 @@ const SPARE_STREAMS_MAX: usize = 16;
 
 pub struct StreamLimits {
     of_server: Arc<Semaphore>,
-    /// The semaphore of each IP address, which lives as long as a connection or stream uses it.
+    /// For each client IP address, the semaphore that limits how many yamux streams the address may
+    /// have open. The references are weak, so a semaphore is freed once no connection or stream
+    /// uses it.
     of_addresses: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
 }
 

@@ -32,7 +32,9 @@ pub(crate) fn address_of(instance: &InstanceStatus) -> &str {
 /// A node, or an instance on it.
 #[derive(Clone, Copy)]
 pub(crate) struct Host<'a> {
-    /// The node of the host. If the address is a name, it is resolved in this node's datacenter.
+    /// The catalog node that this `Host` stands for, or on which its service instance runs. A node
+    /// or instance may be registered with a host name instead of an IP address. That host name is
+    /// resolved in this node's datacenter.
     pub node: &'a NodeRow,
     service: Option<&'a ServiceRow>,
 }
@@ -89,10 +91,12 @@ impl<'a> Host<'a> {
         let tags: &[&str] = if !is_wan() {
             &[lan_tag]
         } else if has_right_family {
-            // The answer should use a WAN address. `main_ip` may already be one, because WAN
-            // addresses are substituted when an instance is fetched from another datacenter. The
-            // code below prefers a tagged address of the service to `main_ip`. So look only for the
-            // WAN tag, or a LAN address could replace a WAN address.
+            // The DNS client should get a WAN address. `main_ip`, the registered address of the
+            // instance or its node, may already have been replaced by one when the instance was
+            // fetched from another datacenter.
+            //
+            // The code below prefers any tagged address in `tags` to `main_ip`. So leave out
+            // `lan_tag`, or a tagged LAN address could win over that WAN address.
             &[wan_tag]
         } else {
             &[wan_tag, lan_tag]
@@ -119,8 +123,11 @@ impl<'a> Host<'a> {
     }
 }
 
-/// Whether an address of this family answers a question of this type. As in Consul, addresses also
-/// answer TXT questions. Source: transcript dns/service.
+/// Returns true if an address record (A or AAAA) for `ip` belongs in the answer to a question of
+/// type `qtype`. This includes TXT questions, because Consul answers those with address records
+/// too.
+///
+/// Source: Consul's responses, as recorded in the test file transcripts/dns/service.txt.
 pub(crate) fn has_address(qtype: u16, ip: IpAddr) -> bool {
     match qtype {
         TYPE_A => ip.is_ipv4(),

@@ -119,7 +119,8 @@ fn merge(merged: &mut Option<CatalogBody>, mut rows: CatalogBody, datacenter: &s
     }
 }
 
-/// Records which datacenter a node came from, because SRV targets and aliases contain that name.
+/// Stores in `node` the name of the datacenter that it was read from. The datacenter is needed
+/// later to build DNS names that point to the node, such as the SRV target `n1.node.dc2.consul`.
 fn set_datacenter(node: &mut Arc<NodeRow>, datacenter: &str) {
     if node.datacenter != datacenter {
         datacenter.clone_into(&mut Arc::make_mut(node).datacenter);

@@ -166,8 +166,9 @@ fn is_cacheable(request: &request::Request, limits: Limits, source: &Source) -> 
     if request.class != CLASS_IN || has_upper_case {
         return false;
     }
-    // With `prefer_zone`, the cached records are those for the agent's own availability zone. A
-    // client on another machine may be in a different availability zone.
+    // With the setting `prefer_zone`, an answer lists only the instances in the client's
+    // availability zone. The cache holds the answers for this agent's own zone. A client on another
+    // machine may be in a different zone, so its request must not use the cache.
     if zones::remote_caller(request, source).is_some() {
         return false;
     }

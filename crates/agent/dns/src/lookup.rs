@@ -27,7 +27,8 @@ pub enum LookupResult {
     /// The agent must fetch `needs` from the servers, and then look the request up again.
     Missing {
         needs: SortedSet<Need>,
-        /// True if the data would only add the addresses of SRV targets to the reply.
+        /// True if the request can also be answered without the data in `needs`. The reply then
+        /// merely lacks the additional records with the addresses of its SRV targets.
         is_optional: bool,
     },
 }

@@ -11,7 +11,8 @@ use super::wire::{LABEL_BYTES_MAX, Name};
 /// A problem with a name. The string completes a sentence such as "its name ...".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameProblem {
-    /// No DNS question can find this name.
+    /// The name cannot be expressed in a DNS question, so DNS lookups will never find it. The
+    /// string gives the reason, such as "is longer than the 63 bytes that DNS allows".
     NotFound(&'static str),
     /// DNS lookups for this name work, but some programs reject it as a host name.
     Unusual(&'static str),

@@ -127,10 +127,15 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     names.find(|name| local_name(name, config).is_some_and(|local| local.lookup == wanted))
 }
 
-/// Whether a name has a datacenter label. `labels` are the labels before the domain, and must
-/// form a valid name according to the parser [`forward`].
+/// Returns true if a DNS name specifies a datacenter, as `db.service.west.consul` does and
+/// `db.service.consul` does not.
+///
+/// `labels` are the name's labels without the domain. The caller must already have checked that
+/// they are valid, by parsing them with the function [`forward`].
 fn has_datacenter(labels: &[&str]) -> bool {
-    // Two labels are either `SUBJECT.KIND` or `_SERVICE._TAG`.
+    // The datacenter, if any, comes last. So there is none if the last label is a keyword such as
+    // `service` or `node`. A name with only two labels, such as `_web._tcp`, has no room for one
+    // either.
     labels.len() != 2 && !ends_with_kind(labels)
 }
 

@@ -67,15 +67,17 @@ struct Drawn {
     is_first_of_host: bool,
 }
 
-/// What one picked answer adds to a reply: its own record, and additional records for its host.
+/// The cached records that one service instance contributes to a DNS reply. `record` goes into the
+/// answer section. `additional` holds the address and TXT records of the instance's host, for the
+/// additional section.
 struct ReplyPart<'a> {
     record: &'a [u8],
     additional: &'a [Vec<u8>],
 }
 
 impl ReplyPart<'_> {
-    /// Returns the size of these records in a message, where each begins with a pointer to its
-    /// owner.
+    /// Returns how many bytes these records take in a DNS message. They are cached without their
+    /// owner name, so this adds the compression pointer that stands for the name in each record.
     #[inline]
     fn bytes(&self) -> usize {
         let additional = self
@@ -170,7 +172,9 @@ impl RecordSet {
     /// Picks instances at random, until it has up to `answers_max` different answer records.
     fn draw(&mut self, answers_max: usize, shuffler: &mut Shuffler) -> Vec<Drawn> {
         let answers_max = answers_max.min(self.answers.len());
-        // One allocation holds a flag for each answer, followed by a flag for each host.
+        // `seen` marks what has already been picked for this DNS reply, so that no record appears
+        // twice. To save an allocation, it holds both kinds of flags: first one for each entry of
+        // `self.answers`, and then one for each entry of `self.hosts`.
         let mut seen = vec![false; self.answers.len() + self.hosts.len()];
         let mut drawn = Vec::with_capacity(answers_max);
         let mut undrawn = self.basis.instances.as_mut_slice();

@@ -42,7 +42,10 @@ const CONNECTIONS_MAX: usize = 512;
 /// Limits the requests that wait for the cluster at the same time. At the limit, the oldest request
 /// of the client that has the most is dropped without an answer.
 const WAITING_REQUESTS_MAX: usize = 512;
-/// A connection or a waiting request may be evicted by a new one at once, however young it is.
+/// The number of TCP connections and of requests that wait for the servers is limited. At the
+/// limit, a new one takes the place of an existing one. This is the minimum age at which an
+/// existing one may be dropped in that way. It is zero, so a new one never has to be refused for
+/// lack of an old enough one.
 const NO_EVICTION_DELAY: Duration = Duration::ZERO;
 /// How long a request may wait for the cluster. Resolvers ask again after this time.
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
@@ -61,7 +64,9 @@ pub struct Responder {
     pub connections: Arc<ClientSlots>,
     /// Limits the requests that wait for the cluster, across all listeners.
     local_waiters: Arc<ClientSlots>,
-    /// The requests that may wait for other datacenters, which have a separate limit.
+    /// Limits how many DNS requests may wait for data from other datacenters. This is separate from
+    /// `local_waiters`, so that an unresponsive datacenter cannot crowd out the requests for local
+    /// data.
     remote_waiters: Arc<ClientSlots>,
     domain_query_times: Sample,
     ptr_query_times: Sample,
@@ -128,8 +133,10 @@ impl Responder {
         }
     }
 
-    /// Looks a request up in `source` without waiting, and records the metrics for it. `sets` is a
-    /// cache of encoded records, and must be `None` for TCP.
+    /// Answers a DNS request from `source`, the data that the agent has in memory, and records
+    /// metrics for it. This never waits for the servers.
+    ///
+    /// `sets` caches encoded records for UDP answers only, so pass `None` for a TCP request.
     pub fn answer(
         &self,
         request: &[u8],
@@ -195,8 +202,10 @@ impl Responder {
             subnet,
         }) = response
         {
-            // Remote requests have their own slots, so that an unresponsive datacenter cannot use
-            // up the slots for local requests.
+            // Only a limited number of DNS requests may wait for the servers at once, and each of
+            // them holds a slot. Requests that need data from another datacenter take their slot
+            // from a separate pool. Otherwise an unresponsive datacenter could use up the slots for
+            // local requests.
             let is_remote = needs.iter().any(Need::is_remote);
             let slots = if is_remote {
                 &self.remote_waiters
@@ -242,7 +251,9 @@ impl Responder {
         match need {
             Need::Datacenter(label) => {
                 let scope = timeout_at(deadline, self.resolve_label(&label)).await;
-                // After a timeout, assume that the datacenter exists.
+                // If we could not find out in time whether a datacenter called `label` exists,
+                // assume that it does. Otherwise a slow server would make the agent answer NXDOMAIN
+                // for a valid name.
                 let scope = scope.unwrap_or_else(|_| Some(Scope::Remote(label.clone())));
                 fetched.datacenters.insert(label, scope);
             }

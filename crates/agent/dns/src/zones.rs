@@ -33,7 +33,8 @@ pub struct CallerZones(Mutex<Cache<IpAddr, CachedZone, CALLERS_BYTES_MAX>>);
 #[derive(Clone)]
 struct CachedZone {
     locality: Option<Locality>,
-    /// When the locality was read from the catalog, in seconds of Unix time.
+    /// When this DNS client's region and zone were read from the catalog, in seconds of Unix time.
+    /// They are read again once they are `AGE_S_MAX` seconds old.
     read_at_s: u32,
 }
 
@@ -79,7 +80,11 @@ impl CallerZones {
     }
 }
 
-/// Returns the caller's address if `prefer_zone` is on and the caller is on another machine.
+/// Returns the DNS client's IP address if it is needed to find the client's availability zone.
+///
+/// Returns `None` if the setting `prefer_zone` is off, because zones then do not affect the answer.
+/// Also returns `None` for a loopback address, because a client on this machine is in the agent's
+/// own zone.
 pub fn remote_caller(request: &Request, source: &Source) -> Option<IpAddr> {
     if !source.config.dns.prefers_zone {
         return None;

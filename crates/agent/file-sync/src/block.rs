@@ -207,9 +207,11 @@ impl Block {
 
             let followed = self.inputs.followed_services();
             if !used_services.is_subset(&followed) {
-                // The template asked for services that are not watched yet, so add them and render
-                // again. Keep watching the previous services too, because the next rendering has
-                // more data and may ask for them again.
+                // The template asked for services that are not watched yet, and got an empty list
+                // of instances for each. Start to watch them, and render again.
+                //
+                // Keep watching the services that this rendering did not use. The empty lists may
+                // have made the template skip a loop or branch that uses them.
                 let union = &used_services | &followed;
                 self.inputs.follow_services(&union);
                 continue;

@@ -99,8 +99,10 @@ async fn signal(pid_file: &Path, signal: Signal) -> Result<(), UpdateError> {
     }
 }
 
-/// Runs a command, with `{}` in its arguments replaced by `path`. An error's text lacks a subject,
-/// such as "failed (…)", and the caller adds one with `UpdateError::with_subject`.
+/// Runs a command, with `{}` in its arguments replaced by `path`.
+///
+/// On failure, the error message is an incomplete sentence, such as "failed (exit status: 1)". The
+/// caller should use `UpdateError::with_subject` to say which command it was about.
 async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), UpdateError> {
     let Some((name, arguments)) = words.split_first() else {
         return Ok(());

@@ -18,7 +18,8 @@ pub(crate) struct UpdateError {
 }
 
 impl UpdateError {
-    /// Puts a subject, such as "the check", in front of the cause.
+    /// Completes the error message by saying what has failed. For example, the `subject` "the
+    /// command" turns the message "took more than 30s" into "the command took more than 30s".
     pub fn with_subject(self, subject: &str) -> UpdateError {
         UpdateError {
             cause: format!("{subject} {}", self.cause),

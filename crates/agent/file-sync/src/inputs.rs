@@ -36,7 +36,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 pub struct Inputs {
     fetch: Fetch,
     streams: SelectAll<BoxStream<'static, (Source, Result<Data, ReadError>)>>,
-    /// The handle that stops the stream of each source.
+    /// Each watched KV prefix or service has a stream of changes in `streams`. This map holds the
+    /// handles that cancel those streams.
     followed: HashMap<Source, AbortHandle>,
     /// The error of each source whose last read has failed.
     errors: SortedMap<Source, ReadError>,
@@ -53,7 +54,9 @@ pub struct Keys {
     /// The values, by key name without the prefix. Keys that end with a slash stand for
     /// directories, and are left out.
     pub values: BTreeMap<String, Bytes>,
-    /// The cluster that the keys were read from. `None` if the agent does not report it.
+    /// Identifies the cluster that the keys were read from. If keys go missing later, this helps to
+    /// tell a deliberate deletion from a cluster that was rebuilt without them. It is `None` if the
+    /// agent or the servers are too old to report it.
     origin: Option<KeysOrigin>,
     /// True if at least one key in `values` was created before the cluster was last restored from a
     /// backup.
@@ -84,11 +87,13 @@ pub struct ReadError {
 }
 
 impl ReadError {
-    /// Returns the value to report in [`tribune_api::push::SyncStatus::failed`], the field that
-    /// says which version of the KV keys could not be written to files.
+    /// Converts this failure to read KV keys or services to a value for
+    /// [`tribune_api::push::SyncStatus::failed`]. That field says which version of the KV keys
+    /// could not be written to files.
     ///
-    /// For a temporary error, the result is `None`. If the agent refused the read, the result is a
-    /// version with index 0, a special value which means that every version would fail.
+    /// A temporary error yields `None`, because a retry may still succeed. If the agent has refused
+    /// access, no version of the keys can be written. That is reported as a special version with
+    /// index 0.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -349,10 +354,12 @@ impl Reader {
             keys: pairs,
         } = node_keys;
 
-        // Find out whether any key came from a restored backup, which is so if it was created
-        // before the cluster's last restore. `start_index` is the index of that restore. The range
-        // below is empty if the cluster was never restored (`start_index` is 1), or if the agent
-        // did not send `origin`.
+        // Find out whether any of these keys came from a restored backup. If other keys are missing
+        // after a restore, that helps to decide whether they were deleted on purpose or lost.
+        //
+        // A key came from a backup if it was created before `start_index`, the index of the
+        // cluster's last restore. The range below is empty if the cluster was never restored
+        // (`start_index` is 1), or if the agent is too old to report that index.
         let restore_index = origin.as_ref().map_or(0, |origin| origin.start_index);
         let indexes_before_restore = 1..restore_index;
         let has_restored_key = pairs
@@ -371,9 +378,12 @@ impl Reader {
             Some("") => "&wait=1s".to_owned(),
             Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, ESCAPED)),
         };
-        // Build the parameters for the next blocking query. New KV values can be rolled out to the
-        // nodes in several steps. The `steps` parameter makes the query return when such a step
-        // reaches this node, in addition to the ordinary changes that `index` covers.
+        // Build the parameters for the next blocking query. `index` makes it return when the keys
+        // change in the KV store.
+        //
+        // A staged rollout gives new values to one group of nodes after another, before it writes
+        // them to the KV store. That does not change `index`, so the `steps` parameter makes the
+        // query also return when this node's turn comes.
         let wait_params = format!(
             "&index={}&steps={steps_index}{origin_params}",
             version.index

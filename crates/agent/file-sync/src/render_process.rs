@@ -21,7 +21,9 @@ pub const RENDER_ARGUMENT: &str = "--render-template";
 const RENDER_BYTES_MAX: u64 = 1024 << 20;
 const RENDER_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The line that the child writes before its output: `((error, services used), output size)`.
+/// A template is rendered in a child process, which prints this value as a line of JSON before the
+/// rendered text. It holds the error if rendering failed, the names of the services that the
+/// template asked for, and the size of the text in bytes.
 type Head = ((Option<String>, BTreeSet<String>), usize);
 
 pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {

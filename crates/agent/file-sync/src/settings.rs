@@ -12,7 +12,8 @@ use tribune_state::Secret;
 
 use crate::commands::{UnknownSignal, signal_named};
 
-/// The limit for the destination path and for the prefix, both of which are sent in status reports.
+/// The maximum length of the destination path and of the KV prefix in a `sync` block. Both are part
+/// of the sync status that the agent sends to the leader, and that status has a size limit.
 const NAME_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]

@@ -22,8 +22,8 @@ use crate::undefined_names;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 const SOURCE_BYTES_MAX: u64 = 1 << 20;
-/// The size limit for a template's output. It is twice as much as one bulk write of KV keys (a
-/// push) may contain.
+/// The size limit for a template's output. It leaves ample room for a template that prints all
+/// values of the largest bulk write to the KV store, which is 16 MiB.
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of instructions that a template may execute. Executing that many takes about
 /// a second. Writing one line for each of 50,000 instances uses a fifth of the limit.

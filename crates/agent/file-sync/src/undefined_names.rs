@@ -11,7 +11,9 @@ use minijinja::{
     Environment, Error, ErrorKind, State, UndefinedBehavior, Value, escape_formatter, filters,
 };
 
-/// The deepest nesting that is checked, which is far more than the 128 levels `fromjson` accepts.
+/// How deeply `require_items` searches nested lists and maps for undefined values. Deeper nesting
+/// is an error, because the value probably contains itself. Data from `fromjson` stays far below
+/// this, with at most 128 levels.
 const NESTING_MAX: usize = 1000;
 
 /// How deeply the arguments of a Jinja filter or test (such as `sort` or `is even`) are searched
@@ -28,21 +30,26 @@ enum Depth {
     /// Every item of the list must be defined, and must have the attribute if one is named. This is
     /// for `join`, which puts all those values into its output.
     EachItem(AttributePosition),
-    /// For template filters such as `sort(attribute="port")`. At least one item of the list must
-    /// have the named attribute.
+    /// Rendering fails if no item of the list has the attribute that the template names, because
+    /// that name is probably a typo. This is for filters such as `sort(attribute="port")`, where
+    /// some items may lack the attribute.
     AnyItem(AttributePosition),
-    /// For template filters such as `selectattr("zone")`, where it is normal that no item of the
-    /// list has the named attribute. Lists of service instances are an exception. Their fields are
-    /// fixed, so an unknown attribute is a typo and causes an error.
+    /// Allows a template to name an attribute that no item of the list has. That is normal for
+    /// filters such as `selectattr("zone")`.
+    ///
+    /// If the items are service instances, an unknown attribute is still an error. Their fields are
+    /// fixed, so the name must be a typo.
     Optional(AttributePosition),
 }
 
-/// The position of the argument that names an attribute, or `None` if it can only be passed as
-/// `attribute=`.
+/// Some Jinja filters take the name of an attribute to read from each item of a list, as in
+/// `groupby("zone")`. This is the position of that name among the filter's arguments. It is `None`
+/// if the filter accepts the name only by keyword, as in `sort(attribute="zone")`.
 type AttributePosition = Option<usize>;
 
 const KEYWORD_ONLY: AttributePosition = None;
-/// The first argument in parentheses. Position 0 is the value to which the filter is applied.
+/// The position of the attribute name `"zone"` in a Jinja filter call such as `list |
+/// groupby("zone")`. It is 1, because the piped value `list` counts as argument 0.
 const FIRST_ARGUMENT: AttributePosition = Some(1);
 const SECOND_ARGUMENT: AttributePosition = Some(2);
 
@@ -63,8 +70,9 @@ const FILTERS: [(&str, Depth); 5] = [
     ("rejectattr selectattr", Depth::Optional(FIRST_ARGUMENT)),
 ];
 
-/// Jinja's built-in tests (such as `even` in `x is even`), in groups of space-separated names. Each
-/// group's `Depth` says where to look for undefined values in the test's arguments.
+/// Jinja's built-in tests (such as `even` in `x is even`), in groups of space-separated names. We
+/// make these tests fail on an undefined argument, so that a typo in a template is noticed. The
+/// group with `Depth::Items` also fails if a list or map argument contains an undefined value.
 const TESTS: [(&str, Depth); 2] = [
     (
         "divisibleby endingwith even lower odd startingwith upper",
@@ -165,8 +173,12 @@ fn names(table: &[(&'static str, Depth)]) -> impl Iterator<Item = (&'static str,
         .flat_map(|&(names, depth)| names.split(' ').map(move |name| (name, depth)))
 }
 
-/// Runs `work` in `environment` with a fresh state. The fuel that it uses (minijinja's count of
-/// instructions) is charged to the template's `state`, so that the template's limit still applies.
+/// Lets the closure `work` call one of minijinja's original filters or tests. The template's own
+/// `state` would find our wrapper of the same name instead, so `work` gets a new state from
+/// `environment`, which still has the originals.
+///
+/// The fuel that `work` uses (minijinja's count of instructions) is charged to `state`, so that the
+/// template's limit still applies.
 fn run_in<T>(
     environment: &Environment<'static>,
     state: &State,
@@ -197,7 +209,9 @@ fn checked_arguments(
         require_defined(state, &named.peek::<Value>(name)?)?;
     }
 
-    // The items of the list to which the filter is applied.
+    // The first argument of a Jinja filter is the piped value, such as `servers` in `servers |
+    // sort`. `items` iterates over the elements of that value, and yields nothing if it is not
+    // iterable.
     let items = || {
         positional
             .first()
@@ -226,7 +240,9 @@ fn checked_arguments(
         }
         Depth::AnyItem(position) => require_in_any(state, items, &paths(position)?)?,
         Depth::Optional(position) => {
-            // All service instances have the same fields, so checking the first one is enough.
+            // If the list holds service instances, fail if they lack the attribute that the
+            // template names, because that must be a typo. All instances have the same fields, so
+            // looking at the first one is enough.
             let first_instance = || items().take(1).filter(is_instance);
             require_in_any(state, first_instance, &paths(position)?)?;
         }
@@ -249,8 +265,11 @@ fn attribute_paths(
     }
 }
 
-/// Fails if none of `items` has an attribute that `paths` names. `paths` is a comma-separated list
-/// of attribute paths, and only the first part of each is checked, such as `meta` in `meta.zone`.
+/// Catches misspelled attribute names in a template. Each attribute in `paths` must exist on at
+/// least one of `items`, or this returns an error. An empty list of items always passes.
+///
+/// `paths` is a comma-separated list of attribute paths. Only the first part of each is checked,
+/// such as `meta` in `meta.zone`.
 fn require_in_any<I: Iterator<Item = Value>>(
     state: &State,
     items: impl Fn() -> I,
@@ -306,7 +325,8 @@ fn require_defined(state: &State, value: &Value) -> Result<(), Error> {
     }
 }
 
-/// Like `require_defined`, but also checks the items of lists and maps, at any depth.
+/// Returns an error if `value` is undefined, or if it is a list or map that contains an undefined
+/// value at any depth.
 fn require_items(state: &State, value: &Value) -> Result<(), Error> {
     let mut pending = Vec::new();
     let mut next = Some((value.clone(), 0));

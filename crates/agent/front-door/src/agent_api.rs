@@ -33,8 +33,9 @@ pub trait AgentApi: Send + Sync {
         self.fetch(target)
     }
 
-    /// Returns the limit on concurrent queries, or `None` if requests need no connections because
-    /// the agent runs in this process.
+    /// Returns the limit on concurrent queries to the agent. A limit is needed for an agent in
+    /// another process, because each query takes a connection and the agent accepts only so many.
+    /// Returns `None` if the agent runs in this process.
     fn query_limit(&self) -> Option<&QueryLimit> {
         None
     }

@@ -230,8 +230,9 @@ impl FrontDoor {
         self.serve(sockets).and(restart_result)
     }
 
-    /// Spawns the task that `watch` returns, giving it the load balancer's certificate store. The
-    /// task runs until the load balancer stops, and is not affected by reloads.
+    /// Lets the caller monitor the load balancer's TLS certificates, for example to log warnings
+    /// about them. `watch` is called with the certificate store, and the future that it returns is
+    /// spawned as a task. That task survives reloads, and runs until the load balancer stops.
     pub fn watch_certificates<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         watch: impl FnOnce(Arc<CertificateStore>) -> F,

@@ -72,8 +72,9 @@ impl HealthInspector {
         // Check the certificates with which the load balancer calls services in the mesh.
         // `identity` holds them, and is `None` if the balancer does not use the mesh.
         //
-        // Missing certificates count as a failure, because requests are refused. A failed renewal
-        // only counts as a delay, because the old certificate is still in use.
+        // If the certificates are missing, requests are refused, so the problem goes into
+        // `failures`. If only their renewal has failed, the old ones are still in use. That problem
+        // goes into `delays`, the list for cases in which the balancer works with outdated data.
         let identity = self.identity.borrow().clone();
         let lacks_identity = identity
             .as_ref()

@@ -37,7 +37,9 @@ struct FetchState {
     denial: Option<Denial>,
 }
 
-/// Stores the body of a response in the `Caller`, as its certificate or as its CA roots.
+/// A function that takes the body of an HTTP response from the agent, which holds either a mesh
+/// certificate or the CA roots. It installs them in `Caller`, the TLS identity with which the load
+/// balancer connects to services in the mesh.
 type Setter = fn(&Caller, &[u8]) -> Result<(), CallerError>;
 
 impl Identity {

@@ -44,7 +44,9 @@ enum Problem {
     Unavailable,
 }
 
-/// Passes the answers about one service's instances to `sink`, and logs problems.
+/// Handles the agent's responses to repeated health queries for one service. It passes the
+/// instances in each response to `sink`, the load balancer. If a query fails or ACLs hide the
+/// instances, it logs that once.
 struct Follower<'a> {
     source: &'a Source,
     queries: Queries<'a>,

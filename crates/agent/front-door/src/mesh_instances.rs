@@ -17,10 +17,12 @@ use crate::instances::{self, InstanceSink, Source};
 /// Watches a backend that is reached through the service mesh, and passes its list of sidecars to
 /// `sink` whenever the list changes. Returns when `sink` needs no more updates.
 pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
-    // Two queries run: `source` reads the service's sidecars, and `service_source` reads the
-    // service's own instances. The backend's tags and filter are meant to select sidecars, so leave
-    // them out of the second query. Otherwise its result could lack the instance that belongs to a
-    // selected sidecar.
+    // The load balancer connects to a service's sidecar proxies, but must avoid a sidecar if the
+    // instance behind it is unhealthy. So two queries run: `source` reads the sidecars, and
+    // `service_source` reads the service's own instances.
+    //
+    // Any tags and filter in `source` choose among the sidecars. Leave them out of
+    // `service_source`, because the instance behind a chosen sidecar might not match them.
     let service_source = Source {
         service: source.service.clone(),
         datacenter: source.datacenter.clone(),
@@ -101,11 +103,13 @@ impl InstanceSink for EndpointSink<'_> {
     }
 
     fn hide(&self) -> bool {
-        // Forget the stored sidecars, and then tell the load balancer to forget them too.
+        // The ACL token may not read this service's sidecar proxies, so the load balancer must stop
+        // using them. Clear our copy first, or the next update would send them to the load balancer
+        // again.
         //
-        // `update` returns false if the load balancer wants no more updates. But with no sidecars
-        // stored, it does not contact the load balancer and always returns true. So return the
-        // result of `hide` instead.
+        // This method must return whether the load balancer still wants updates. `update` cannot
+        // tell us, because it does not call the load balancer when no sidecars are stored.
+        // `sink.hide` does tell us.
         self.backend.update(|answers| answers.endpoints = None);
         self.backend.sink.hide()
     }

@@ -33,8 +33,10 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Returns the load balancer's backend services and their instances. All of them are listed
-    /// under the address of its first listener.
+    /// Returns the load balancer's backend services and their instances.
+    ///
+    /// Each entry has a field for one listen address, but all listeners share the same backends.
+    /// That field is therefore set to the address of the first listener.
     pub fn status(&self) -> Vec<BalancedService> {
         self.listeners
             .first()
@@ -42,7 +44,9 @@ impl Observer {
             .unwrap_or_default()
     }
 
-    /// Returns one status row for each listener, in which only the listen address is set.
+    /// Returns the addresses on which the load balancer listens. The HTTP API reports them in the
+    /// same format as backend services, so each address is wrapped in an otherwise empty
+    /// `BalancedService`.
     pub fn listeners(&self) -> impl Iterator<Item = BalancedService> {
         let row = |listen| BalancedService {
             listen,

@@ -30,13 +30,18 @@ const POLL_PAUSE: Duration = Duration::from_secs(1);
 /// Limits the number and rate of queries to an agent that runs in another process. All load
 /// balancers in this process share these limits.
 pub struct QueryLimit {
-    /// One permit for each service that may use a blocking query.
+    /// Limits how many services are watched with a blocking query. Each blocking query occupies a
+    /// connection, and the agent accepts only so many. A service that gets no permit is polled
+    /// instead.
     blocking: Semaphore,
     /// Limits the concurrent requests for services that are polled instead of watched with a
     /// blocking query.
     polls: Semaphore,
-    /// The earliest time for the next poll of the agent, by any service. Each poll reserves its
-    /// time in advance and then sleeps, so one late wake-up does not delay the polls after it.
+    /// The earliest time at which the agent may next be polled for the instances of a service.
+    /// Polls are spaced out to limit the load on the agent.
+    ///
+    /// Each poll reserves its time here and then sleeps until then, so one late wake-up does not
+    /// delay later polls.
     next_turn: Mutex<Instant>,
     /// Ensures that the warning about too many services is logged only once.
     warning: Once,
@@ -100,9 +105,12 @@ impl<'a> Queries<'a> {
         }
     }
 
-    /// Reads the service's instances with the request `target`. Only a limited number of services
-    /// may use blocking queries. If `target` is a blocking query and this service may not use one,
-    /// this pauses and then sends a non-blocking request instead.
+    /// Fetches the instances of this service from the agent. `target` is the path and query string
+    /// of the request.
+    ///
+    /// The agent accepts only a limited number of connections, so only the first services to ask
+    /// may keep a blocking query open. For any further service, a blocking query is replaced by a
+    /// pause and a non-blocking request.
     pub async fn instances(&self, target: String) -> Result<Fetched, Error> {
         let Some(limit) = self.polling_limit() else {
             return self.api.fetch(target).await;

@@ -39,7 +39,9 @@ pub(crate) struct CatalogScope {
     pub datacenter: String,
 }
 
-/// Whether the catalog has been read completely, and the current error in following it.
+/// The state of the task that watches the catalog for a load balancer. `is_complete` becomes true
+/// once the task has read the whole catalog. `problem` holds the error, if any, that keeps it from
+/// receiving further changes.
 #[derive(Default)]
 pub(crate) struct Progress {
     pub is_complete: watch::Sender<bool>,

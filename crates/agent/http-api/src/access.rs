@@ -26,7 +26,9 @@ use crate::{Api, Call, HttpError};
 
 /// A reason or warning in a header is truncated to this length, because clients limit header sizes.
 const REASON_CHARS_MAX: usize = 512;
-/// How often a stream, or a query that waits for the agent's own data, checks its permissions.
+/// How often the agent rechecks the ACL token of a long-running request that it serves itself, such
+/// as a log stream or a blocking query for its local services. Otherwise a change to the token
+/// would not affect a request that is already open.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The routes whose refusals say only "Permission denied", without the missing permission.
 ///
@@ -38,10 +40,10 @@ const ROUTES_WITH_BRIEF_DENIAL: [&str; 4] = [
     "/v1/connect/intentions/exact",
 ];
 
-/// Extracts the token of a request. The `token` parameter takes precedence, then the
+/// Extracts the ACL token of a request. The `token` parameter takes precedence, then the
 /// `X-Consul-Token` header, then a bearer token.
 ///
-/// Source: recording acl/denied.
+/// Source: Consul's responses, as recorded in the test file transcripts/acl/denied.txt.
 pub fn caller(params: &Params, headers: &HeaderMap) -> Caller {
     const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
     let header = |name| headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
@@ -150,8 +152,9 @@ pub async fn run(
 
     let checked = match action.permission {
         Permission::Open => Ok(()),
-        // A server checks these permissions anyway. The agent checks them in advance only if the
-        // body is long, so that it can refuse the request without reading the body.
+        // For these kinds of route, the ACL token is checked later, when the data is read or
+        // written. An early check is only worthwhile if the request has a long body, because the
+        // agent can then refuse it without reading that body.
         Permission::Rows(_) | Permission::Named(..) | Permission::Token if call.body.is_short() => {
             Ok(())
         }
@@ -252,7 +255,9 @@ fn ascii(text: &str) -> String {
     escaped
 }
 
-/// Checks on this agent that the caller has the permission that a route demands.
+/// Checks that the caller's ACL token has the `permission` that a route requires, before the
+/// route's handler runs. The agent must do this itself for data that only it holds, because no
+/// server sees those requests.
 async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), HttpError> {
     let first_decision = {
         let cached = permissions(api, &call.caller).await?;
@@ -317,9 +322,10 @@ fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
     let need = match permission {
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
-        // Work out which permission to log for this anonymous session request. ACL rules for
-        // sessions are written per node name, but the URL only has a session id. So use the name of
-        // this agent's node.
+        // Work out which permission this request needs, for the statistics on requests without a
+        // token. ACL rules for sessions are written per node name, but the URL has only a session
+        // id. This agent's node is the best guess, because a session belongs by default to the node
+        // of the agent that created it.
         Permission::Named([Resource::Session], access) => {
             Resource::Session.need(access, &api.config.node.name)
         }

@@ -36,22 +36,26 @@ pub struct EndingSessions(Option<Box<Ending>>);
 /// holds what is needed to look up those keys after the request, for the audit log.
 struct Ending {
     notes: AuditNotes,
-    /// The options for the lookup, including the token that it uses.
+    /// The read options, including the ACL token, for the query that asks which keys were deleted
+    /// along with their sessions.
     read: Read,
-    /// The index of the session table just before the request. Sessions that had already ended at
-    /// this index were not ended by the request, so their deleted keys are left out of its audit
-    /// log entry.
+    /// The index of the session table just before the audited HTTP request ran. The servers also
+    /// remember keys that were deleted by earlier requests, so we ask only for the keys of sessions
+    /// that ended after this index.
     since: Index,
-    /// Selects the sessions that this request may have ended.
+    /// Describes which sessions the audited HTTP request is able to end, such as one session by its
+    /// id, or those that depend on certain nodes. It serves as a filter, to leave out unrelated
+    /// sessions that ended at the same time.
     cause: EndCause,
 }
 
 impl EndingSessions {
-    /// Records the current index of the session table, so that the keys deleted with a session can
-    /// be found afterwards. Call this before the request writes anything.
+    /// Prepares to find out which KV keys an HTTP request deletes by ending sessions. Call this
+    /// before the request writes anything. It saves the current index of the session table, so that
+    /// `name_keys` can later ask for the sessions that have ended since.
     ///
-    /// `cause` is called only if there is an audit log. It returns `None` if the request cannot end
-    /// any session.
+    /// The closure `cause` says which sessions the request is able to end, or returns `None` if
+    /// there are none. The closure is called only if the audit log is on.
     pub fn before(
         api: &Api,
         notes: &AuditNotes,
@@ -72,11 +76,14 @@ impl EndingSessions {
         let Some(cause) = cause else {
             return EndingSessions(None);
         };
-        // A server reads its own state with full permissions. A client agent has to use the
-        // caller's token, so it sees only the keys that the caller may read.
+        // Choose the token for looking up the KV keys that this request deletes. The result goes
+        // only to the audit log, which should name all of them, so a server reads its own state
+        // with full permissions. A client agent has no such access, and must use the caller's
+        // token.
         let has_state = api.config.role.server && !api.membership.is_remote;
         let read = stale_read(if has_state { &Caller::Server } else { caller });
-        // This query matches no session. Only the index of its answer is needed.
+        // Get the current index of the session table, so that we can later ask which sessions have
+        // ended since now. A query that matches no session is a cheap way to get it.
         let sessions = api
             .cluster
             .read(query::sessions(SessionQuery::None), read.clone());

@@ -292,7 +292,9 @@ impl From<HttpError> for Reply {
 /// Sanitises an error response, which may echo the caller's input. The token is hidden so that it
 /// cannot reach the caller's logs, and browsers are told not to treat the body as a web page.
 pub fn make_safe(reply: &mut Reply, token: &str) {
-    /// A shorter token is not hidden, because it might also be an ordinary word of the message.
+    /// The minimum length at which the caller's ACL token is replaced by "hidden" in an error
+    /// response. A shorter token might equal an ordinary word of the error text, which would then
+    /// be replaced too.
     const TOKEN_BYTES_MIN: usize = 12;
     let Ok(text) = str::from_utf8(&reply.body) else {
         return;

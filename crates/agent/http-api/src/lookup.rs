@@ -34,8 +34,9 @@ pub async fn node(api: &Api, caller: &Caller, name: NodeName) -> Result<NodeServ
 
 /// Returns a query for all nodes with their services and checks, in order to count them.
 ///
-/// `query::census` returns less data, but versions of Tribune from before ACL support do not know
-/// it. It is therefore used only if ACLs are enabled.
+/// `query::census` is the cheaper query, but servers that run an old version of Tribune do not know
+/// it. Those versions do not support ACLs either. So if ACLs are enabled, the servers must be new
+/// enough for `query::census`.
 pub fn census(api: &Api) -> TypedQuery<Vec<NodeInfo>, Catalog> {
     if api.config.security.acl_enabled {
         query::census()

@@ -24,7 +24,9 @@ pub struct Meta {
 }
 
 impl Meta {
-    /// Creates the metadata for an answer with this index. Only a stale read reports an age.
+    /// Creates the values for the response headers of a read. `X-Consul-LastContact`, the time
+    /// since the last contact with the leader, is reported only for a stale read. In the other
+    /// consistency modes it is 0.
     pub fn new(index: u64, contact: Contact, consistency: Consistency) -> Meta {
         let is_stale = consistency == Consistency::Stale;
         let last_contact_ms = if is_stale { contact.last_contact_ms } else { 0 };
@@ -49,7 +51,9 @@ impl Meta {
 
     /// Adds the metadata headers to a reply.
     pub fn put(&self, mut reply: Reply) -> Reply {
-        // Consul's streaming cache reports no leader and no age, even if there is a leader.
+        // When a Consul agent answers from its streaming cache, it sends `X-Consul-KnownLeader:
+        // false` and `X-Consul-LastContact: 0`, even if there is a leader. Imitate that for the
+        // same requests (`is_streamed`). If there really is no leader, send the true values.
         let hides_leader = self.is_streamed && self.known_leader;
         let known_leader = self.known_leader && !hides_leader;
         let last_contact_ms = if hides_leader {

@@ -210,11 +210,11 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
         return Ok(Some(Duration::ZERO));
     }
     // Return the greatest age of cached data that the client accepts. `max-age` is its limit for
-    // normal operation, and `stale-if-error` is its limit while the servers are failing.
+    // normal operation, and `stale-if-error` can extend that limit while the servers are failing.
     //
-    // This agent's cache only gets old while the servers are failing. Whenever the age matters,
-    // `stale-if-error` therefore applies, so use the larger of the two limits. `max-age=0` is an
-    // exception, and always forbids old data.
+    // This agent's cache only gets old while the servers are failing, so the extension always
+    // applies, and we return the larger of the two. With `max-age=0`, the client explicitly demands
+    // fresh data, so that limit is never extended.
     Ok(match max_age {
         None => None,
         Some(0) => Some(Duration::ZERO),

@@ -57,8 +57,13 @@ pub async fn read_both<A, B>(
     let second_index = second_rows.shared().answer().index.0;
     let mut index = first_index.max(second_index);
     if second_index > first_index {
-        // The result of `first_query` may have changed while the second query ran. If so, report an
-        // index below that change, so that the client's next blocking query returns the change.
+        // The response combines two queries that ran one after the other, and `index` is the higher
+        // of their indexes. The data of the first query may have changed in between, at or below
+        // `index`. The client's next blocking query waits only for changes above `index`, so it
+        // would miss that change.
+        //
+        // Run the first query again to detect this case, and lower `index` to just below the
+        // change.
         let first_index_now = api.ask(first_query, &without_wait).await?.answer().index.0;
         if first_index_now > first_index {
             index = index.min(first_index_now - 1);

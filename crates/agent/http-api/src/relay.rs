@@ -44,10 +44,12 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(3);
 /// makes load balancers prefer other instances. The TTL is so long that it never expires.
 const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// Sends a request to the agent of another node, and waits for its answer.
+/// Sends a request to the agent of another node, and waits for its answer. The two agents do not
+/// connect directly: the leader passes on both the request and the answer.
 ///
 /// # Errors
-/// If the cluster fails the request, and 504 if the agent does not answer in time.
+/// If the leader cannot be reached or refuses the request, returns that error. Returns 504 if the
+/// other agent does not answer in time.
 pub async fn ask(
     api: &Api,
     caller: &Caller,
@@ -118,8 +120,11 @@ pub async fn serve(current: impl Fn() -> Arc<Api>) {
     }
 }
 
-/// Other agents send requests to this node by leaving them with the leader. This fetches the
-/// waiting requests, carries them out, and sends each result back to the leader.
+/// Carries out the requests that other agents have made for this node, such as "start maintenance".
+///
+/// Agents have no port for calling each other, so the sender stores its request on the leader. This
+/// function fetches the stored requests, and sends each result back to the leader, where the sender
+/// collects it.
 async fn answer_all(api: &Api) -> Result<(), ClusterError> {
     let token = || api.security.access.agent_token();
     let fetch = Relay::Fetch(api.config.node.name.as_str().into());

@@ -21,9 +21,11 @@ use crate::Api;
 /// Each agent announces in a gossip tag which of its mesh proxies do not report their traffic. It
 /// updates the tag at most this often, so that a burst of changes causes only one message.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
-/// Each agent has a gossip tag that lists those of its mesh proxies that do not report their
-/// traffic. The tag lists at most this many, because all tags of an agent share 512 bytes. Beyond
-/// the limit, all of the agent's proxies are treated as not reporting.
+/// Mesh proxies normally send traffic statistics to their agent. Each agent uses a gossip tag to
+/// list its proxies that send none, so that other agents do not mistake them for idle proxies.
+///
+/// The tag lists at most this many proxies, because all tags of an agent share 512 bytes. If there
+/// are more, all of the agent's proxies are treated as sending no statistics.
 const LISTED_PROXIES_MAX: usize = 12;
 
 /// The running proxies of one agent that do not report their traffic, because they are not
@@ -31,8 +33,8 @@ const LISTED_PROXIES_MAX: usize = 12;
 #[derive(Debug, PartialEq, Eq)]
 enum SilentProxies {
     All,
-    /// Only these proxies do not report their traffic. Each is identified by a 16-bit hash of its
-    /// id.
+    /// The proxies in this set send no traffic statistics, and all other proxies of the agent do.
+    /// The set must fit into a small gossip tag, so it holds a 16-bit hash of each proxy's id.
     Listed(SortedSet<u16>),
 }
 
@@ -105,8 +107,11 @@ impl SilentProxies {
     }
 }
 
-/// The id of a node, from its gossip tags. Proxy ids are hashed to fit into a gossip tag, and the
-/// node id is the salt. The same proxy id therefore has different hashes on different nodes.
+/// The id of a node, used as a salt for hashing the ids of its mesh proxies.
+///
+/// Each agent gossips a list of its proxies that send no traffic statistics, as short hashes to
+/// save space. Two proxy ids can have the same short hash. The salt keeps such a collision from
+/// repeating on every node that runs those two proxies.
 struct NodeId(String);
 
 impl NodeId {
@@ -151,8 +156,9 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
         if !is_in_pool {
             return;
         }
-        // An agent without proxies needs no gossip tag about them, so wait until its registered
-        // services change.
+        // This loop keeps the gossip tag up to date that lists which of this agent's mesh proxies
+        // send no traffic statistics. If the agent has no proxies at all, there is nothing to poll,
+        // so wait until its registered services change.
         let has_proxies = tag.is_some();
         if !has_proxies && changes.changed().await.is_err() {
             return;
@@ -223,8 +229,9 @@ impl Announcements {
 /// Combines the results for two groups of proxies. Each result says whether all, some or none of
 /// the group's proxies report their traffic, and is `None` if that is unknown.
 ///
-/// If the two results are equal, returns that result. In every other case, including when only one
-/// is `None`, returns `Reporting::Partial`.
+/// If the two results are equal, returns that result. Otherwise returns `Reporting::Partial`. That
+/// includes the case in which one group is unknown, because we then cannot claim "all" or "none"
+/// for both groups together.
 fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reporting> {
     if one == other {
         one

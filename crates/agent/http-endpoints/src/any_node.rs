@@ -103,8 +103,10 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
 
     let RelayedAnswer { status, body } = answer;
     match StatusCode::from_u16(status) {
-        // The node's agent updates the catalog with its own tokens, which may have expired.
-        // Make sure that the change arrives by also writing it with the caller's token.
+        // The agent of the target node has made the requested change, such as starting maintenance,
+        // in its local state. It normally copies its local state to the catalog, but that fails if
+        // its ACL tokens have expired. So also write the change to the catalog from here, with the
+        // caller's token.
         Ok(StatusCode::OK) if request.work.is_write() => apply_in_catalog(api, call, request).await,
         Ok(StatusCode::OK) => Ok(Reply::bytes(StatusCode::OK, TYPE_JSON, body.into())),
         Ok(status) if status.is_client_error() => Err(HttpError::new(status, body)),

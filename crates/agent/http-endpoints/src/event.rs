@@ -53,7 +53,8 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         version: VERSION,
         ..UserEvent::default()
     };
-    // A wrong datacenter is reported only after any error in the body or the filters.
+    // Do not return the error for an unknown datacenter yet. Consul first reports any error in the
+    // event's payload or filters, and we keep the same order.
     let datacenter_check = options::own_datacenter(&call.params, &api.config);
     event.payload = Base64(
         call.body
@@ -183,8 +184,9 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             // failed while there was no leader. So sync them to the catalog again.
             resync::begin(&api.membership.lan, api.local.clone());
         } else if event.name == REPORT_EVENT && is_empty {
-            // A server is about to restore a snapshot, and asks all agents which ACL tokens they
-            // use. Wake the task that sends this agent's answer.
+            // A server is about to restore a snapshot, which replaces the ACL tokens. It asks all
+            // agents which tokens they use, so that it can keep those and does not lock the agents
+            // out. Wake the task that sends this agent's answer.
             api.security.access.report_request.notify_one();
         } else if event.name == relay::EVENT && !is_json {
             // Another agent wants some node to carry out a request, such as "start maintenance". It
@@ -370,7 +372,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (events, is_filtered) = loop {
         changes.mark_unchanged();
         let permissions = access::permissions(&api, &call.caller).await?;
-        // Record the permission in the token's usage statistics. An empty name lists all events.
+        // The agent counts which permissions each ACL token uses, so that operators can derive a
+        // policy from the counts. Record that this token has read the events called `name`. If
+        // `name` is empty, the request lists all events, so record a read of every event name.
         let used_permission = if name.is_empty() {
             Resource::Event.read(name).and_below()
         } else {

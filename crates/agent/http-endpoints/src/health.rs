@@ -40,7 +40,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     instances(&api, &call, connect).await
 }
 
-/// Lists the instances through which a service is reached in the mesh, with their checks.
+/// Handles `/v1/health/connect/`, which lists the endpoints that accept mesh connections for a
+/// service, with their checks. These are the service's proxies, and any of its own instances that
+/// support the mesh natively.
 pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let connect = true;
     instances(&api, &call, connect).await

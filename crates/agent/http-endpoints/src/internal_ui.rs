@@ -151,7 +151,8 @@ fn none_if_empty(list: Vec<String>) -> Option<Vec<String>> {
     if list.is_empty() { None } else { Some(list) }
 }
 
-/// Summarizes one service from its instances and their proxies, except for its name and datacenter.
+/// Summarizes one service from its instances and their proxies. The fields `name` and `datacenter`
+/// are left empty, because the caller already knows them and fills them in.
 fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
     let services = || instances.iter().map(|instance| &instance.service);
     let tags = services()

@@ -73,8 +73,11 @@ impl<'de> Decoder<'de> {
         true
     }
 
-    /// Consumes the value of a field if that value leaves the field at its default, and returns
-    /// whether it did.
+    /// Skips the value of a struct field if decoding it is unnecessary, because the field can keep
+    /// its default. Returns true if the value was skipped.
+    ///
+    /// Nil is always skipped. `false`, 0 and the empty string are skipped only if `skips_zeros` is
+    /// set.
     #[inline]
     fn consume_default(&mut self) -> bool {
         let Some((first, rest)) = self.input.split_first() else {
@@ -394,8 +397,11 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
     }
 }
 
-/// Iterates over the fields of a struct, skipping unknown and nil ones. Fields are part of the
-/// struct's own size, so they do not count towards `ITEMS_BYTES_MAX`.
+/// Iterates over the encoded fields of a struct, skipping unknown and nil ones.
+///
+/// Unlike the items of a list or map, fields need no memory beyond the struct itself. So they do
+/// not count towards `ITEMS_BYTES_MAX`, the limit on the memory that decoding may allocate for
+/// lists and maps.
 struct Fields<'a, 'de> {
     pairs: Items<'a, 'de>,
     /// The names of the struct's fields, including their aliases.

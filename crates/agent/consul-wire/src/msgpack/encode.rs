@@ -222,9 +222,12 @@ impl<'a> Serializer for Encoder<'a> {
     ) -> Result<Compound<'a>, CodecError> {
         let mut fields = self.begin(Marker::Map32);
         fields.is_variables = name == "Variables";
-        // Consul's version of this struct may have fields that Tribune's lacks, so write those as
-        // nil. They come first: if the struct does write a field of the same name, Go's decoder
-        // keeps the later value.
+        // Consul's version of this struct may have fields that Tribune's version lacks, so write
+        // those as nil.
+        //
+        // Write them before the real fields, because Go's decoder keeps the last value of a
+        // repeated field. If one of them is ever added to Tribune's struct, its real value then
+        // wins over the nil.
         for absent in absent_fields::of(name) {
             ser::SerializeStruct::skip_field(&mut fields, absent)?;
         }
@@ -289,7 +292,8 @@ impl Compound<'_> {
         self.value()
     }
 
-    /// Returns the encoder for the value of a map entry, without counting a new item.
+    /// Returns the encoder for the value of a map entry. The map's length is not increased, because
+    /// `item` already counted the entry when its key was written.
     fn value(&mut self) -> Encoder<'_> {
         Encoder::new(self.encoder.out)
     }

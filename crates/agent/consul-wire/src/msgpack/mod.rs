@@ -49,8 +49,12 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Decoder::new(bytes).value()
 }
 
-/// Decodes a struct whose fields all default to zero. This is faster than [`decode()`], because
-/// most fields of a call are zero, and can be skipped without looking up their names.
+/// A faster version of [`decode()`] for the arguments of RPC calls, in which most fields are
+/// `false`, 0 or an empty string. It skips those fields without looking up their names, so they
+/// keep their defaults.
+///
+/// Use it only if every field of `T` defaults to its zero value. Otherwise a zero in the input
+/// would be replaced by a different default.
 ///
 /// # Errors
 /// Fails in the same cases as [`decode()`].

@@ -93,7 +93,9 @@ impl Scanner {
         self.offset.saturating_add(self.values_left)
     }
 
-    /// Removes the bytes that were scanned, for a value that is too long to keep.
+    /// Removes from `buffer` the bytes that the scanner has already passed. A caller uses this to
+    /// skip a MessagePack value that is too long to hold in memory. The scanner can still find the
+    /// end of that value, so that the next one can be read.
     pub fn discard(&mut self, buffer: &mut Vec<u8>) {
         let bytes = self.offset.min(buffer.len());
         buffer.drain(..bytes);

@@ -6,12 +6,15 @@ use crate::record_sets::AnswerSource;
 use crate::server_answers::Need;
 use crate::wire::Name;
 
-/// What a lookup has learned besides its reply.
+/// What a DNS lookup returns in addition to its reply. It tells the caller what to do next: fetch
+/// missing data from the servers, report a failure, resolve a CNAME target, or cache the reply.
 #[derive(Default)]
 pub struct Findings {
     /// The data that must be fetched from the servers before the reply is valid.
     pub needs: SortedSet<Need>,
-    /// Missing data that would only add the addresses of SRV targets to the reply.
+    /// Data that the agent should fetch from the servers in order to add the addresses of SRV
+    /// targets to the reply. Unlike with `needs`, the reply is still valid if this data does not
+    /// arrive.
     pub optional_needs: SortedSet<Need>,
     /// True if the question cannot be answered, because the servers did not provide the data.
     pub has_failed: bool,

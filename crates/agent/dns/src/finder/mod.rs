@@ -55,7 +55,9 @@ const PTR_TTL_S: u32 = 0;
 /// The state of one lookup, while it collects records and follows aliases.
 pub struct Finder<'a> {
     source: &'a Source,
-    /// The domain as the question spells it, for SRV records and as the owner of NS records.
+    /// The agent's DNS domain, such as `consul.`, in the letter case that the client used in its
+    /// question. The reply repeats this spelling in the targets of SRV records and in the owner
+    /// name of NS records.
     domain: &'a str,
     shuffler: &'a mut Shuffler,
     /// The datacenter whose catalog the lookup is currently reading. It starts as `Scope::Home`,
@@ -105,10 +107,14 @@ impl Finder<'_> {
         };
         finder.fail_if_inconclusive(!reply.answers.is_empty());
 
-        // The reply may be cached only if no CNAME was followed, and its answers are exactly the
-        // records of the service's instances. `record_positions` holds the index of each instance's
-        // record in `reply.answers`. The highest of these indexes must be that of the last answer.
-        // If it is lower, other records follow. If it is higher, the answers were truncated.
+        // Decide whether the reply may be cached. The cache watches a single service for changes,
+        // and answers by picking among the records of its instances. So it cannot hold a reply that
+        // has followed a CNAME to other data, or whose answers are not exactly one service's
+        // instances.
+        //
+        // `record_positions` holds the index of each instance's record in `reply.answers`. The
+        // highest of these indexes must be that of the last answer. If it is lower, other records
+        // follow. If it is higher, the answers were truncated.
         let last_position = finder.record_positions.iter().max();
         let has_only_instances = last_position.is_some_and(|last| last + 1 == reply.answers.len());
         let has_followed_alias = finder.aliases_left != ALIASES_MAX;
@@ -195,7 +201,8 @@ impl Finder<'_> {
             }
             // The servers know no such datacenter.
             Some(None) => false,
-            // The servers have not been asked yet.
+            // We do not know yet whether a datacenter called `label` exists. Record that, so that
+            // the caller asks the servers and then repeats the DNS lookup.
             None => {
                 self.findings
                     .needs
@@ -243,7 +250,8 @@ impl Finder<'_> {
         let query = typed.query.into();
         let source = self.source;
         let body = match source.fetched.rows(&self.scope, &query) {
-            // The rows have been fetched. `body` is `None` if that has failed.
+            // This query has already been sent to the servers. `body` holds their answer, or is
+            // `None` if the query failed.
             Some(body) => body.clone(),
             // This datacenter's data is too old to use, so the query fails.
             None if self.scope == Scope::Home && source.outdated.is_some() => None,

@@ -40,9 +40,9 @@ const FORWARDS_MAX: usize = 512;
 /// question is old enough to be evicted, so the next one is refused and the loop stops.
 const FORWARD_TIME_MIN: Duration = Duration::from_millis(250);
 
-/// The limit on records in a UDP answer without EDNS, if the answer includes addresses that a
-/// recursor returned for a CNAME target. If the configured limit on records is higher, that limit
-/// applies instead.
+/// A UDP answer without EDNS may normally hold only a configured number of records. If the agent
+/// has resolved a CNAME target through an upstream DNS server, that limit is raised to at least
+/// this number. This leaves room for the target's addresses after the CNAME record.
 const FOLLOWED_ANSWERS_MAX: usize = 5;
 
 /// The response code of a successful answer.
@@ -121,8 +121,12 @@ impl Forwarder {
         answer.await.unwrap_or_else(|| failed(&request, limits))
     }
 
-    /// Without `alias`, passes the client's question on. With `alias`, asks for the addresses of
-    /// the CNAME target, and appends them to the agent's own reply.
+    /// Answers a client's request with the help of the recursors (the upstream DNS servers).
+    ///
+    /// If `alias` is `None`, the question is forwarded to them as it is. Otherwise, the agent has
+    /// already built a reply, but that reply ends in a CNAME to a name outside the agent's domain.
+    /// `alias` holds the reply and that name. The recursors are asked for the name's addresses,
+    /// which are appended to the reply.
     async fn resolve(
         &self,
         request: &Request,

@@ -21,9 +21,9 @@ use super::{Changes, Folder, FolderError, RESERVED, check_names};
 /// If a directory was already synced from a different KV prefix, the error message shows at most
 /// this many bytes of that prefix.
 const PREFIX_BYTES_SHOWN: usize = 200;
-/// The maximum number of files whose mode and owner are remembered, so that a deleted file gets
-/// them back if it is created again. This equals the number of keys that one bulk KV write (a push)
-/// can delete.
+/// When a synced file is deleted, its mode and owner are remembered, so that it gets them back if
+/// it is created again. This limits the number of remembered files. It is enough for all the files
+/// that a single bulk write to the KV store can delete.
 const PRIVATE_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -57,11 +57,11 @@ impl Ledger {
         let json_marker = if is_template { '#' } else { '/' };
         let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
         // The ledger file records which KV keys were written to disk, and under which KV prefix.
-        // Parse that record, and ignore it if its prefix differs from the configured one.
+        // Parse that record, and ignore it if the configured prefix has changed since.
         //
-        // If the keys are rendered into a single file by a template, we then simply start with an
-        // empty record. If each key has its own file in a directory, a further check below returns
-        // an error for the changed prefix.
+        // If a template renders the keys into a single file, a changed prefix is harmless, because
+        // that file is simply overwritten. If each key has its own file, the directory still holds
+        // the files of the old prefix, so the code below returns an error.
         let stored = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|ledger| ledger.prefix == prefix);
@@ -110,8 +110,9 @@ impl Ledger {
         // mode and owner back. So we save those for each file in `names`, which so far lists the
         // files that this update deletes.
         //
-        // If the configuration sets no file mode, add all other synced files too, in case another
-        // program deletes one of them.
+        // Another program could also delete any other synced file. If the configuration sets a file
+        // mode, that file is simply recreated with the configured mode. If not, its mode would be
+        // lost, so add all synced files to `names`.
         if folder.permissions.mode.is_none() {
             names.extend(changes.written.keys());
             // If KV keys are synced to a directory, each key is stored in a file of the same name.
@@ -142,7 +143,9 @@ impl Ledger {
         let before_json = if is_for_template(folder) {
             "# ".to_owned()
         } else {
-            // The names are written one per line, and are therefore left out of the JSON.
+            // For a synced directory, the ledger file has the KV prefix on its first line, then one
+            // key name per line, and finally `self` as JSON. Take the key names out of `self`, so
+            // that the JSON does not repeat them.
             let names: String = std::mem::take(&mut self.keys.names)
                 .into_iter()
                 .map(|name| name + "\n")

@@ -110,7 +110,9 @@ pub struct Folder {
     /// The mode and owner of files that were not world-readable, to be reused if such a file is
     /// deleted and later created again. `Ledger::read` fills this map.
     private: BTreeMap<String, FileAccess>,
-    /// The locked staging directory, once there is something to change.
+    /// The open handle of a hidden subdirectory that serves as a lock, so that no two processes
+    /// update the synced files at once. This is `None` until `Folder::lock` is called, which is not
+    /// necessary for only comparing files.
     lock: Option<File>,
     /// True if an interrupted update was found and rolled back when the directory was locked.
     pub(crate) was_rolled_back: bool,
@@ -121,8 +123,9 @@ pub struct Folder {
 pub struct Changes {
     pub written: Files,
     pub deleted: BTreeSet<String>,
-    /// Maps a new path to an existing path that the file system treats as the same name, such as
-    /// `DB` and `db`. The existing path must be deleted first.
+    /// Some file systems treat names such as `DB` and `db` as the same. This maps each new path to
+    /// the existing path with which it collides in that way. The existing path must be deleted
+    /// before the new one is created, or the file would keep its old name.
     respelled: BTreeMap<String, String>,
     /// True if the files could not be compared without locking the directory, so the other fields
     /// are still empty. The caller must take the lock and call `Folder::compare` again.
@@ -146,12 +149,12 @@ impl Changes {
 }
 
 impl Folder {
-    /// Opens or creates a directory that files are synced to. If an earlier process was interrupted
-    /// while it replaced files there, rolls its changes back.
+    /// Opens or creates a directory to which KV keys are synced as files. If an earlier process was
+    /// interrupted while it replaced files there, rolls its changes back.
     ///
     /// Tribune keeps hidden bookkeeping files in the directory, and appends `tag` to their names.
-    /// Pass an empty `tag` if the whole directory is synced, and a nonempty one if only a single
-    /// file in it is.
+    /// Pass an empty `tag` if the sync manages the whole directory. A sync that manages only one
+    /// file needs a unique `tag`, because other syncs may use the same directory.
     ///
     /// # Errors
     /// If the directory cannot be opened or created, or the rollback fails.
@@ -296,7 +299,8 @@ impl Folder {
         })
     }
 
-    /// Returns true if the deletions remove what is in the way of a new file at `name`.
+    /// A new file cannot be created at `name` if a directory has that path, or if one of its parent
+    /// paths is a file. Returns true if deleting the files in `deleted` removes that obstacle.
     fn is_replaced(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
         parents(name).any(|parent| deleted.contains(parent)) || self.is_fully_deleted(name, deleted)
     }
@@ -383,10 +387,15 @@ impl Folder {
         Ok(())
     }
 
-    /// Removes the staging directory, unless a rollback has failed.
+    /// Ends an update of the synced files, by removing the hidden directory that marks an update as
+    /// in progress.
+    ///
+    /// If the update was only half done, it is first rolled back. If that fails, the hidden
+    /// directory stays, so that the next process tries the rollback again.
     pub fn finish(&self) {
-        // If the files were only partly replaced, `Moves::recover` puts the old ones back. If all
-        // were replaced, it only deletes temporary files.
+        // Clean up after the update that held the lock. If that update stopped halfway through
+        // replacing the synced files, `Moves::recover` puts the old files back. Otherwise it only
+        // deletes the update's temporary files.
         if self.lock.is_some() && Moves::recover(self).is_ok() {
             let _ = self.tree.remove_all(&staging_name(&self.tag));
         }

@@ -136,18 +136,23 @@ impl<'a> Moves<'a> {
             }
             moves.rename_list("intent", "plan")?;
         } else if let Ok(Some(text)) = tree.text(&moves.list_path("plan")) {
-            // The file `plan` lists the renames of an update. If it is damaged, treat the list as
-            // empty. The file is written first, so if writing it was interrupted, no other
-            // temporary file needs cleaning up.
+            // The file `plan` lists the renames of an earlier update, and so tells us in which
+            // directories that update has left temporary files.
+            //
+            // If `plan` cannot be parsed, assume that the update crashed while writing it, and use
+            // an empty list. Nothing is missed, because an update creates its other temporary files
+            // only after `plan` is complete.
             moves.all = parse_list(&text).unwrap_or_default();
         }
 
         // Also remove the copy of the new files that was made for the user's check command.
         folder.drop_copy();
-        // Remove the temporary directory that this update created in each affected directory. Go in
-        // reverse order, so that the one at the root of the synced tree is removed last. It
-        // contains the list of renames, which is needed to find the other temporary directories if
-        // this cleanup is interrupted.
+        // An update of the synced files creates a hidden temporary directory in each directory that
+        // it changes. Remove all of these.
+        //
+        // Go in reverse order, so that the one at the root of the synced tree is removed last. It
+        // holds the list of changed paths, which the next process needs to find the others if this
+        // cleanup is interrupted.
         for (name, hidden) in moves.directories().iter().rev() {
             tree.remove_all(hidden)
                 .map_err(|error| tree.failure(name, &error))?;
@@ -168,12 +173,13 @@ impl<'a> Moves<'a> {
         ))
     }
 
-    /// Does all the work that needs disk space: writes the new files, and backs up the files that
-    /// they replace.
+    /// Prepares an update, so that only renames are needed to complete it. This step does all the
+    /// work that needs disk space: it writes the new files to temporary paths, and backs up the
+    /// files that they will replace.
     ///
-    /// The list of renames is saved in a file called `plan`, and the last step renames that file to
-    /// `intent`. If a process finds `intent` after a crash, it knows that the update may be half
-    /// done, and rolls it back.
+    /// It saves the list of pending renames in a file called `plan`. When everything is ready, it
+    /// changes that file's name to `intent`. After a crash, `plan` thus means that only temporary
+    /// files need cleaning up, and `intent` means that the update must be rolled back.
     pub fn prepare(&self, changes: &Changes) -> Result<(), FolderError> {
         let tree = &self.folder.tree;
         for (name, hidden) in self.directories() {
@@ -241,9 +247,12 @@ impl<'a> Moves<'a> {
         if syncs_each || NEEDS_WRITE_OUT {
             let sync = if syncs_each { sync_all } else { write_out };
             sync(&written)?;
-            // Also sync the directories that were created to hold this file. They are `move_source`
-            // and the directories below it. Every `parent` is a prefix of the same path, so
-            // comparing lengths is enough to select them.
+            // If the update adds a whole new directory, it builds that directory at the temporary
+            // path `move_source`, and `staged` is a file somewhere inside it. In that case, also
+            // sync the directories from `move_source` down to the file.
+            //
+            // Every `parent` is a prefix of `staged`, so comparing lengths is enough to select
+            // those directories.
             for parent in parents(staged).filter(|parent| parent.len() >= move_source.len()) {
                 sync(&self.folder.tree.directory(parent)?)?;
             }
@@ -271,8 +280,11 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// Performs the rename at position `number` in `self.all`. If `is_back` is true, undoes that
-    /// rename instead, or does nothing if it never happened.
+    /// Performs step `number` of an update. Each step is one rename, which either puts a new file
+    /// in place or moves a deleted file away.
+    ///
+    /// To roll back a failed update, pass true for `is_back`. The step is then undone if it has
+    /// taken place.
     pub fn go(&self, number: usize, is_back: bool) -> Result<(), FolderError> {
         let Some((name, action)) = self.all.get(number) else {
             return Ok(());
@@ -301,11 +313,11 @@ impl<'a> Moves<'a> {
             return Ok(());
         }
         // We are rolling back an update, which renames each new file from a temporary path (`new`)
-        // to its final path (`name`). Nothing is at `new`, so this rename has normally taken place.
-        // If `name` did not exist before the update (`Action::Add`), move the file back to `new`.
+        // to its final path (`name`). Nothing is at `new`, so assume that this rename has taken
+        // place. If the update added the file (`Action::Add`), undo that by renaming it back.
         //
-        // Skip this if the temporary directory has vanished, as can happen on a tmpfs, because
-        // moving the file into it would fail.
+        // That is impossible if the temporary directory has vanished, as can happen on a tmpfs. The
+        // added file then stays in place, so that the rest of the rollback can go on.
         let (hidden_directory, _) = split(new);
         if action == Action::Add && exists(name)? && exists(hidden_directory)? {
             return tree.rename(name, new);
@@ -378,8 +390,9 @@ impl<'a> Moves<'a> {
 
     /// Returns the path of the hidden subdirectory that holds the temporary files for `directory`.
     ///
-    /// Its name includes how deep `directory` lies below the root of the synced tree. If another
-    /// `sync` block has `directory` as its own root, the two therefore use different names.
+    /// Two `sync` blocks may write to the same directory if one block's root lies inside the
+    /// other's. To keep their temporary files apart, the subdirectory's name includes how deep
+    /// `directory` lies below this block's root.
     fn hidden_path(&self, directory: &str) -> String {
         let tag = &self.folder.tag;
         match directory {
@@ -398,7 +411,11 @@ impl<'a> Moves<'a> {
         ["new", "old"].map(|which| format!("{}/{number}.{which}", self.hidden_path(split(name).0)))
     }
 
-    /// Returns the path of the file that lists the renames. `name` is `plan` or `intent`.
+    /// Returns the path of the file in which an update lists the paths that it adds, replaces or
+    /// deletes.
+    ///
+    /// That file has one of two names, which the caller passes as `name`. It is called `intent`
+    /// while a crash would require a rollback, and `plan` before and after that.
     fn list_path(&self, name: &str) -> String {
         format!("{}/{name}", self.hidden_path(ROOT))
     }

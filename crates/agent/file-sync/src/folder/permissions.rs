@@ -55,7 +55,10 @@ impl FileAccess {
 }
 
 impl Permissions {
-    /// Returns these permissions without the configured mode and owner. Only `default_mode` stays.
+    /// Returns the permissions to use for a directory that may also hold other people's files, such
+    /// as a parent of the synced directory. The mode and owner that the user has configured for
+    /// synced files are left out. The result keeps only `default_mode`, the fallback for when no
+    /// mode is configured.
     pub(super) fn defaults(self) -> Permissions {
         Permissions {
             default_mode: self.default_mode,
@@ -100,8 +103,11 @@ impl Permissions {
         self.set(directory, mode)
     }
 
-    /// Sets the mode and owner of a new file. `old` is the file that it replaces. If there is none,
-    /// `deleted` may describe an earlier file with the same name.
+    /// Sets the mode and owner of the new `file`. Configured values take precedence, and any others
+    /// are copied from the previous file of the same name.
+    ///
+    /// `old` is that previous file, if it still exists. If it has been deleted, `deleted` may hold
+    /// the mode and owner that it had.
     pub(super) fn set_on_file(
         self,
         file: &File,

@@ -170,7 +170,10 @@ impl<'a, N: Names> Spellings<'a, N> {
             }
         }
         for (key, path, other) in occupied {
-            // Several keys may lie below one directory `path`, which needs only one check.
+            // `path` collides with the existing path `other`, because the file system treats both
+            // as the same name. That is an error, unless this update deletes `other` completely.
+            // Several keys may lie in the same directory `path`, so run this test only for the
+            // first of them.
             let is_checked = removals.respelled.contains_key(path);
             if !is_checked && !self.is_fully_deleted(&other, &removals.deleted) {
                 return Err(clash(key, path, Occupant::File(other)));
@@ -180,7 +183,9 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(removals)
     }
 
-    /// Refuses two keys that would share a file or a directory.
+    /// Returns an error if two KV keys would collide on a file system that ignores case or Unicode
+    /// normalisation. For example, `db` and `DB` would be written to the same file. `db/a` and
+    /// `DB/b` also collide, because their directory can have only one of the two names.
     fn check_keys(&mut self, wanted: &[&str]) -> Result<(), SpellingError> {
         // Group the paths of all keys and of their parent directories by the directory that
         // contains them. Each path maps to the first key in which it occurs, for use in error
@@ -274,7 +279,8 @@ impl<'a, N: Names> Spellings<'a, N> {
         let names = self.names;
         let (directory, part) = split(path);
         let alone = self.create_alone(part)?;
-        // Some file systems store another spelling than they were given: HFS+ decomposes accents.
+        // Read back the name under which the file system has stored our test file. It may differ
+        // from `part`. For example, HFS+ stores an accented letter as two characters.
         let stored = names.list(&alone)?;
         let Some(entries) = self.listing(directory) else {
             return Ok(Found::OwnOrAbsent(path.to_owned()));
@@ -307,7 +313,8 @@ impl<'a, N: Names> Spellings<'a, N> {
     /// companion file `._NAME` is ignored, since it disappears together with `NAME`.
     fn is_fully_deleted(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
         let Ok(parts) = self.names.list(name) else {
-            // `name` cannot be listed, so it is treated as a file.
+            // Reading `name` as a directory has failed, so assume that it is a regular file. A file
+            // is fully deleted if it is in `deleted` itself.
             return deleted.contains(name);
         };
         let is_companion = |part: &str| {
@@ -348,7 +355,8 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(directory)
     }
 
-    /// Returns the path for a new, empty test directory.
+    /// Returns an unused path for a scratch directory. The caller creates files there to find out
+    /// which names the file system treats as equal, such as `DB` and `db`.
     fn new_experiment(&mut self) -> String {
         self.experiments += 1;
         format!("{}/{}", self.scratch, self.experiments)
@@ -444,9 +452,11 @@ fn may_clash<'n>(parts: impl Iterator<Item = &'n str>) -> bool {
     false
 }
 
-/// Returns the variants of an ASCII name that reveal whether a file system matches it inexactly.
-/// The first has its letter case swapped, and the second uses equivalent Unicode characters. A file
-/// system that accepts any variant of the name accepts one of these two.
+/// Returns up to two other spellings of the ASCII file name `part`: one with its letter case
+/// swapped, and one with equivalent Unicode characters.
+///
+/// They serve to test whether a file system ignores case or Unicode normalisation. If it finds the
+/// file under neither of these spellings, it will not find it under any other spelling either.
 ///
 /// Source: `UnicodeData.txt`, in which three characters are canonically equivalent to ASCII.
 fn other_spellings(part: &str) -> impl Iterator<Item = String> {

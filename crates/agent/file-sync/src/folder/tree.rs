@@ -70,8 +70,10 @@ impl Tree {
         self.descend(name, create_with)
     }
 
-    /// Opens or creates a directory that only this user can access. Files in it inherit the same
-    /// group and default ACL as the files next to the directory.
+    /// Opens or creates a directory for temporary files, which only the current user can access.
+    ///
+    /// Files that are created in it inherit the same group and default ACL as files in its parent
+    /// directory. So they have the right permissions when they are later moved to the parent.
     pub fn hidden_directory(&self, name: &str) -> io::Result<File> {
         let (parent, base_name) = self.parent(name)?;
         match fs::mkdirat(parent, base_name, Mode::RWXU) {
@@ -80,8 +82,11 @@ impl Tree {
         }
     }
 
-    /// Returns false if the open `directory` is no longer the one at `name`. Inodes are compared
-    /// too, because not every file system sets the link count of a removed directory to zero.
+    /// Returns true if the open handle `directory` still refers to the directory at the path
+    /// `name`, and false if that directory has been removed or replaced.
+    ///
+    /// A removed directory normally has a link count of zero. Not every file system guarantees
+    /// that, so this also compares inode numbers.
     pub fn is_in_place(&self, name: &str, directory: &File) -> io::Result<bool> {
         let opened = directory.metadata()?;
         match self.directory(name) {

@@ -28,8 +28,9 @@ use crate::agent_api::{PAUSE_MAX, Parts};
 
 /// The pause after the first failed request. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// An agent that has had no contact with a leader for this long counts as cut off. Normally, a
-/// client agent hears from its server every five seconds.
+/// If the agent has had no news from the leader for this long, the load balancer reports that its
+/// routes may be out of date. The limit allows for a few missed messages: a client agent normally
+/// gets such news through its server every five seconds.
 const LAST_CONTACT_MS_MAX: u64 = 15_000;
 /// If the catalog appears empty for this long, assume that the ACL token lacks permission to read
 /// it. Even a new cluster registers its own servers in less time.
@@ -222,11 +223,12 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
-                // The value of this arm says whether the catalog changes collected in `self.update`
-                // are complete, and may be passed to the load balancer. A `bookmark` event only
-                // reports the agent's status, and can arrive between two events that belong
-                // together, such as two rows of one write. So return true only if no changes are
-                // waiting in `self.update`.
+                // This arm returns whether `self.update` may be passed to the load balancer now. A
+                // `bookmark` event only reports the agent's status, and can arrive between two rows
+                // of one catalog write.
+                //
+                // If changes are waiting in `self.update`, they may be only half of a write, so
+                // hold them back. If none are waiting, it is safe to pass on the empty update.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.

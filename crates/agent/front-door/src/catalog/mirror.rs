@@ -55,7 +55,11 @@ pub(crate) enum ResetCause {
     Other,
 }
 
-/// Maps each changed service to the nodes that ran one of its instances and have left the cluster.
+/// The services that a catalog update has changed. Each name maps to the nodes that ran an instance
+/// of the service and have left the cluster.
+///
+/// The load balancer needs those nodes because their agents may only be restarting. In that case it
+/// keeps the service's routes for a while.
 pub(crate) type Changed = SortedMap<String, BTreeSet<String>>;
 
 impl Row {

@@ -95,7 +95,9 @@ impl Reader {
         }
     }
 
-    /// Publishes the current problem, and logs when a problem starts, changes or is resolved.
+    /// Stores the error that keeps the load balancer from reading the catalog, or `None` if reading
+    /// works. The load balancer's health report shows this value. To avoid repeated messages, this
+    /// logs only when an error appears, changes its kind or goes away.
     fn report(&self, problem: Option<CatalogError>) {
         let old_class = self.problem.borrow().as_deref().map(CatalogError::class);
         let new_class = problem.as_ref().map(CatalogError::class);

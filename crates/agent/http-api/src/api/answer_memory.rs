@@ -19,7 +19,8 @@ use super::fragments::list_end;
 use crate::error::ANSWERS_BUSY;
 use crate::{Api, Call, HttpError};
 
-/// The share of the memory budget for large responses that one response holds while it is built.
+/// Tracks the memory that one HTTP response uses while it is being built. A large response must
+/// reserve that memory from a budget that all responses share.
 pub struct AnswerMemory {
     budgets: Budgets,
     transfer: Arc<Transfer>,
@@ -58,8 +59,9 @@ impl AnswerMemory {
         }
 
         let agent_memory_bytes = tribune_os::machine::allowance::bytes();
-        // The size limit for a single response. It is `ANSWERS_BYTES_MAX`, the budget that all
-        // large responses share, or a third of the memory available to the agent if that is more.
+        // Compute the size limit for a single response. All large responses share a budget of
+        // `ANSWERS_BYTES_MAX`, but one response may exceed that budget while no other response is
+        // using it. It may then take up to a third of the agent's memory.
         let bytes_max = ANSWERS_BYTES_MAX.max(agent_memory_bytes / 3);
         if self.used_bytes > bytes_max {
             return Err(HttpError::bad(format!(
@@ -112,7 +114,9 @@ impl AnswerMemory {
     ) -> Result<Reply, HttpError> {
         let mut parts = Vec::new();
         for (key, item) in items {
-            // Encoding the item inside a list gives it the right indentation in the pretty layout.
+            // Each item is encoded separately, and the pieces are later joined into one JSON list.
+            // Wrap the item in a list of its own, so that with `?pretty` it is already indented as
+            // a list element.
             let singleton = to_json(&[item], self.layout);
             parts.push((key, self.extract_item(&singleton)?));
         }
@@ -120,7 +124,10 @@ impl AnswerMemory {
         self.join_into_list(parts.into_iter().map(|(_, part)| part).collect())
     }
 
-    /// Extracts the JSON of an item from a list with only that item, and accounts for its memory.
+    /// Takes the JSON of a list with a single item, and returns the JSON of that item without the
+    /// brackets. Callers encode an item inside a list so that it is indented like a list element.
+    ///
+    /// The item's size is added to the memory that this response has reserved.
     fn extract_item(&mut self, singleton: &[u8]) -> Result<Box<[u8]>, HttpError> {
         /// The memory that each item of a JSON list needs in addition to its JSON: a sort key, and
         /// an entry in the vector of encoded items.

@@ -12,7 +12,8 @@ use tribune_routes::report::{Health, RoutesQuery, RoutesReport, UrlReport};
 
 use crate::HttpError;
 
-/// The observers of the running load balancers. All clones share the same list.
+/// One `Observer` for each load balancer that runs in this agent. The HTTP API and the metrics use
+/// them to read the balancers' services, routes and health. All clones share the same list.
 #[derive(Clone, Default)]
 pub struct Observers(Arc<ArcSwap<Vec<Box<dyn Observer>>>>);
 
@@ -63,8 +64,9 @@ impl Observers {
     /// Returns one entry for each address on which a load balancer listens, without service
     /// instances.
     ///
-    /// A balancer that picks the service by the request's host is included even before its first
-    /// request. `status` omits such a balancer until then.
+    /// Use this instead of `status` to find all load balancers. A balancer that picks the service
+    /// by the request's host name knows no services until it gets its first request, so `status`
+    /// has no entry for it.
     pub fn listeners(&self) -> Vec<BalancedService> {
         self.0
             .load_full()
@@ -150,7 +152,9 @@ impl Observers {
     }
 }
 
-/// Keeps only the reports of balancers that listen on the port in the URL, if there are any.
+/// The user has asked how the URL in `question` would be routed, and `reports` holds the answer of
+/// each load balancer. If some of those balancers listen on the URL's port, this keeps only their
+/// answers. Otherwise it keeps all answers.
 fn prefer_port_of_url(reports: &mut Vec<UrlReport>, question: &Question) {
     let port = question
         .url

@@ -21,7 +21,8 @@ const NO_SCRIPT_PAGES_MAX: usize = 4;
 
 #[derive(Clone)]
 pub struct Budgets {
-    /// The memory for long paths and query strings.
+    /// Limits the total memory that HTTP requests may use for their URLs. A request counts only if
+    /// its path and query string together exceed 1 KiB.
     pub targets: Arc<MemoryBudget>,
     /// The memory for request bodies.
     pub bodies: Arc<MemoryBudget>,

@@ -14,7 +14,9 @@ const READS_MAX: usize = 4096;
 
 pub const CACHE: HeaderName = HeaderName::from_static("x-cache");
 
-/// The hashes of earlier `cached` reads. A hash collision only causes a wrong `X-Cache` header.
+/// Remembers which reads with `?cached` the agent has seen before, so that it can answer a repeated
+/// read with the header `X-Cache: HIT`, as Consul does. Only a hash of each read is stored. A
+/// collision does no harm beyond a wrong value in that header.
 #[derive(Debug, Default)]
 pub struct CachedReads(Mutex<BTreeSet<u64>>);
 
@@ -51,8 +53,11 @@ impl CachedReads {
 }
 
 impl Cached {
-    /// Adds the `X-Cache` and `Age` headers to the reply for a `?cached` request. If `age_s` is
-    /// above zero, the data is old, so the reply always reports a cache hit.
+    /// Adds the `X-Cache` and `Age` headers to the reply for a `?cached` request. `age_s` is the
+    /// age of the data in seconds.
+    ///
+    /// `X-Cache: MISS` would tell the client that the data was just fetched from the servers. So if
+    /// `age_s` is above zero, the reply always reports a hit, together with the age.
     pub fn put(self, reply: Reply, age_s: u64) -> Reply {
         match self {
             Cached::No => reply,

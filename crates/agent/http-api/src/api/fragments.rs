@@ -133,8 +133,10 @@ impl Fragments {
     fn store(&self, fragments: Vec<Fragment>, layout: Layout) {
         let mut cache = self.lock();
         for fragment in fragments {
-            // An entry counts twice its JSON's size towards the cache's limit. That allows for the
-            // catalog rows that the entry keeps in memory after the catalog has replaced them.
+            // A cache entry holds JSON, and also an `Arc` of each catalog row from which that JSON
+            // was encoded, in order to detect changes. Those rows stay in memory even after the
+            // catalog has replaced them. Count the size of the JSON twice, as an estimate that
+            // includes the rows.
             let bytes = 2 * fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
             cache.insert(fragment.piece.key(layout), fragment, bytes);
         }
@@ -150,8 +152,11 @@ impl Fragments {
 }
 
 impl Piece {
-    /// Returns the memory addresses of the catalog rows that this list item shows. For a service
-    /// instance, the service's row comes first.
+    /// Returns the memory addresses of the catalog rows that this list item shows. Rows are
+    /// immutable, so the cache can compare addresses to tell cheaply whether its JSON for the item
+    /// is still valid.
+    ///
+    /// For a service instance, the service's row comes first.
     pub fn rows(&self) -> impl Iterator<Item = usize> {
         let (main, node, checks) = match self {
             Piece::Health(instance) => (

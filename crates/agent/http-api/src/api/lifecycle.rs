@@ -111,7 +111,9 @@ pub type ReloadRequest = oneshot::Sender<Result<(), ReloadError>>;
 #[error(transparent)]
 pub struct ReloadError(#[from] tribune_base::Failure);
 
-/// The most reload requests that may be queued. The limit is low, as all read the same files.
+/// The capacity of the queue of requests to reload the configuration. It can be small, because
+/// every reload reads the same configuration files, so a long queue would only repeat the same
+/// work.
 pub const RELOADS_MAX: usize = 16;
 
 #[cfg(test)]

@@ -169,7 +169,9 @@ pub const ENDPOINTS: [(&str, [&str; 3]); 8] = [
     endpoint!("/v1/catalog/node-services/", "catalog_node_service_list"),
 ];
 
-/// The routes with two counters for each service: queries, and queries that found no instance.
+/// The HTTP routes that look up a service by name, each with the names of two counter metrics. The
+/// first counter counts all queries for a service, and the second counts those that found no
+/// instance.
 pub const SERVICES: [(&str, [&str; 2]); 4] = [
     (
         "/v1/catalog/service/",

@@ -215,7 +215,9 @@ impl Api {
         } = &*self.config;
         let settings = MeshSettings {
             is_enabled: security.connect_enabled,
-            // This agent's own setting does not apply to a request for another datacenter.
+            // With `default_intention_policy = "deny"`, this agent denies connections that match no
+            // intention, even if the servers would allow them. If the HTTP request is for another
+            // datacenter (`is_remote`), only the default of that datacenter's servers applies.
             denies_by_default: security.default_intention_policy == "deny"
                 && !self.membership.is_remote,
             node: node.name.clone(),
@@ -342,11 +344,13 @@ impl Api {
     /// Computes the metadata headers for the answer to a read.
     pub fn meta(&self, shared: &SharedAnswer, options: &Options) -> Meta {
         let answer = shared.answer();
-        // Choose the `X-Consul-Index` to report. For some queries, such as the list of services,
-        // Consul's index ignores changes to nodes. `index_without_wait` imitates that, so prefer
-        // it. But a blocking query that has seen a change must return a higher index than the
-        // client sent. If `index_without_wait` is not higher, use `index`, which counts all
-        // changes.
+        // Choose the `X-Consul-Index` to report. An answer has two indexes. `index` counts every
+        // change to the data. `index_without_wait` is the value that Consul would report, which can
+        // be lower, because Consul ignores changes to nodes for some queries.
+        //
+        // Prefer Consul's value. But a blocking query that has seen a change must return a higher
+        // index than the one that the client sent. If Consul's value is too low for that, use
+        // `index`.
         let is_high_enough = options
             .read
             .wait

@@ -123,7 +123,9 @@ impl Reports {
         has_room
     }
 
-    /// Records that a client watches a key. Returns `None` if there are too many listeners.
+    /// Records that a client watches a KV key, so that operators can list who is watching it.
+    /// Returns `None`, and records nothing, if the list of watching clients has reached its size
+    /// limit.
     pub fn listen(&self, listener: ListenerKey) -> Option<Listening> {
         let mut state = self.state();
         let now = Instant::now();

@@ -20,7 +20,9 @@ pub fn content_hash(service: &AgentService) -> String {
     format!("{:016x}", hash_typed(&SCHEMA, &SCHEMA.root, &service))
 }
 
-/// The Rust types whose Go counterparts have another name. The hash includes the Go name.
+/// Pairs of a Rust type name and the name of the same struct in Consul's Go code, where the two
+/// differ. Consul includes struct names when it computes a service's `ContentHash`, so we must use
+/// the Go names to get the same hash.
 const GO_NAMES: [(&str, &str); 19] = [
     ("Weights", "AgentWeights"),
     ("ServiceConnect", "AgentServiceConnect"),

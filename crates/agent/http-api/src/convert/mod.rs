@@ -56,8 +56,10 @@ pub fn service(row: &ServiceRow) -> NodeService {
     service
 }
 
-/// Converts a check for any response but a transaction's result. Missing service tags become an
-/// empty list instead of null.
+/// Converts a health check for an HTTP response. As in Consul, missing service tags become an empty
+/// list instead of null.
+///
+/// Do not use this for the result of a transaction, where Consul does send null.
 pub fn check(row: &CheckRow) -> HealthCheck {
     let mut check = HealthCheck::from(row);
     check.service_tags.get_or_insert_default();

@@ -40,7 +40,9 @@ impl ApiHandle {
         self.config.subscribe()
     }
 
-    /// Replaces the API for all later requests, and publishes its configuration.
+    /// Installs a new `Api`, the state that all HTTP handlers share, after the configuration has
+    /// been reloaded. Only later requests use it. This also sends the new configuration to every
+    /// receiver that `ApiHandle::config` has returned.
     pub fn replace(&self, api: Api) {
         self.config.send_replace(api.config.clone());
         self.api.store(Arc::new(api));

@@ -27,7 +27,8 @@ use crate::{Api, Call, HttpError, access};
 
 /// How long to wait for a token's accessor id. A client agent without a server cannot look it up.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
-/// The parameters that an audit line records. They change what a request does, but carry no data.
+/// The query parameters that are copied to the audit log, because they change what a request does.
+/// Do not add a parameter that can contain a secret, because the audit log must never show one.
 const PARAMETERS: [&str; 20] = [
     "acquire",
     "cas",
@@ -58,7 +59,9 @@ const SECRET_READS: [&str; 5] = [
     "/v1/agent/connect/ca/leaf/",
     "/v1/agent/connect/updates",
 ];
-/// The routes that proxies call constantly without changing data. Any method counts as a read.
+/// The routes that mesh proxies call constantly without changing any data. The audit log treats
+/// every request to them as a read, even a POST, so they are logged only in the cases in which
+/// other reads are.
 const PROXY_ROUTES: [&str; 3] = [
     "/v1/agent/connect/authorize",
     "/v1/agent/connect/report",

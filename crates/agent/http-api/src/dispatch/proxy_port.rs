@@ -23,7 +23,9 @@ const PATHS: [&str; 2] = ["/v1/agent/connect/updates", "/v1/agent/connect/report
 /// The only query parameters that a request may have.
 const PARAMS: [&str; 3] = ["id", "format", "running"];
 
-/// The HTTP server for the HTTP/1.1 connections that arrive on a gRPC port.
+/// Serves HTTP/1.1 on the agent's gRPC port. This is for a mesh proxy that runs in place of Envoy.
+/// Such a proxy uses the HTTP API, but may be able to reach only the gRPC port that Envoy would
+/// use.
 pub struct ProxyPort(Arc<Server<ProxyRoutes>>);
 
 impl ProxyPort {
@@ -39,7 +41,9 @@ impl ProxyPort {
     }
 }
 
-/// Passes the requests of a proxy to the HTTP API, and answers all others with 404.
+/// Handles HTTP requests on the agent's gRPC port, where only the endpoints that a mesh proxy needs
+/// are available. A request is passed to the HTTP API if its path is in `PATHS` and all of its
+/// query parameters are in `PARAMS`. Any other request gets a 404.
 struct ProxyRoutes {
     handle: Arc<ApiHandle>,
 }

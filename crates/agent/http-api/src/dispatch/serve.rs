@@ -61,10 +61,12 @@ fn respond(
     may_block: bool,
 ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> {
     let (head, body) = request.into_parts();
-    // For a non-blocking GET, the task yields to the runtime just before it writes the response
-    // (see below). On a busy thread, other requests are handled in the meantime, and their
-    // responses are then written one after another. That makes better use of the CPU caches. Writes
-    // and blocking queries need no yield, because many of them already finish at the same moment.
+    // Writing to a socket evicts our code from the CPU caches. So a busy thread is faster if it
+    // first handles many requests, and then writes all of their responses. To achieve that, a
+    // non-blocking GET yields to the runtime just before its response is written (see below).
+    //
+    // Other requests finish in groups anyway: Raft commits writes in batches, and one change wakes
+    // many blocking queries.
     let is_plain_read = head.method == Method::GET && body.is_end_stream() && !may_block;
     let incoming = if body.is_end_stream() {
         None

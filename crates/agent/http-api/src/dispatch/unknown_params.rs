@@ -54,8 +54,11 @@ const OWN_ROUTES: [&str; 15] = [
 /// handlers check the value with `Params::is_on`.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
 
-/// Checks the parameters of a request. On routes that only Tribune has, this also removes boolean
-/// parameters that are set to false.
+/// Checks the query parameters of a request.
+///
+/// Consul treats a flag such as `stale` as on whenever it is present, even as `stale=false`. Routes
+/// that exist in Consul must keep that behaviour. On routes that only Tribune has, this function
+/// removes a flag that is set to false, so that it counts as off.
 ///
 /// # Errors
 /// 400 if a write has an unsupported parameter, and ignoring it could change more data than the
@@ -141,8 +144,11 @@ fn known_params(
 fn remove_false_switches(params: &mut Params, is_read: bool) {
     if is_read {
         for name in OWN_READS {
-            // Remove the parameter if it is set to false. In `at=0`, `diff=0` and `applied=0`, the
-            // zero is an index and not a boolean, so keep those.
+            // The KV handler only tests whether these parameters are present, so remove one that is
+            // set to false, as in `history=false` or `history=0`.
+            //
+            // `history` is the only one that is purely a flag. The others (`at`, `diff` and
+            // `applied`) can take an index, so for them `0` does not mean false.
             let is_index_zero = name != "history" && params.get(name) == "0";
             if !is_index_zero && params.is_off(name) {
                 params.remove(name);
@@ -176,8 +182,9 @@ fn equals_any_ignoring_case(text: &str, candidates: &[&str]) -> bool {
         .any(|candidate| text.eq_ignore_ascii_case(candidate))
 }
 
-/// Refuses a write that has a parameter for a different operation, such as `dry-run` or `undo`.
-/// Ignoring the parameter would perform a write that the sender did not want.
+/// Refuses a write whose query parameters show that the client did not want an ordinary write, such
+/// as `?dry-run` or `?undo`. Those operations have their own routes. If the parameter were ignored,
+/// the write would really be carried out.
 fn refuse_other_intent(route: &str, params: &Params) -> Result<(), HttpError> {
     for name in params.names() {
         let is_one_of = |names: &[&str]| equals_any_ignoring_case(name, names);

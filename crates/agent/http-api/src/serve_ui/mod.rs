@@ -28,7 +28,8 @@ use crate::{Api, Call, HttpError};
 /// The header in which a reverse proxy gives the path under which it serves the agent.
 pub const PROXY_PREFIX: &str = "x-forwarded-prefix";
 const INDEX: &str = "index.html";
-/// The directories of the UI's static files. A path inside them is never treated as a page.
+/// The directories of the web UI's static files. A request for a missing file in one of them gets a
+/// 404. Any other unknown path gets `index.html`, because it may be the URL of a page in the UI.
 const DIRECTORIES: [&str; 2] = ["src", "vendor"];
 /// The path segments that can follow the datacenter in a page's URL, as in `ui/src/app.js`.
 const SECTIONS: [&str; 14] = [

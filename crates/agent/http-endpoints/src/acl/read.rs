@@ -161,7 +161,8 @@ fn grant_matches(grant: &Grant, parameter: &str, wanted: &str) -> bool {
     parameter == "servicename" && service_name.eq_ignore_ascii_case(wanted)
 }
 
-/// Where `Datacenters` stands among the fields of a listed policy.
+/// The position at which the field `Datacenters` is inserted into a policy's JSON object, so that a
+/// list of policies has its fields in the same order as in Consul's response.
 const DATACENTERS_POSITION: usize = 3;
 
 /// Builds the JSON of a row for a list, which leaves out the long fields `Config` and `Rules`.

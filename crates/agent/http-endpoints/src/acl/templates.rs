@@ -12,9 +12,11 @@ use tribune_state::acl::{AclRow, is_identity_name, to_hcl};
 /// The JSON schema for the variables of a template that needs a name.
 const NAME_SCHEMA: &str =
     r#"{"type":"object","properties":{"name":{"type":"string"}},"required":["name"]}"#;
-/// The id of a previewed policy consists of its rules in hexadecimal, followed by this suffix.
+/// When a client previews a policy template, Consul returns a policy that is not stored, with a
+/// generated id. That id is the policy's rules in hexadecimal, followed by this fixed suffix.
+/// Tribune generates the same id for compatibility.
 ///
-/// Source: recording cli/acl.
+/// Source: Consul's output, as recorded in the test file transcripts/cli/acl.txt.
 const ID_SUFFIX: &str = "6c62272e07bb014262b821756295c58d";
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

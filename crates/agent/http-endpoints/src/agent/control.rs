@@ -80,9 +80,12 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::done())
 }
 
-/// Removes a failed agent from the gossip pool and, if it is a server, from the Raft cluster. An
-/// agent that is still running stays. A failed node that this agent's pool does not list is removed
-/// from the catalog.
+/// Handles `force-leave`, which removes a failed agent from the gossip pool and, if it is a server,
+/// from the Raft cluster. An agent that is still running stays.
+///
+/// This agent's gossip pool may not know the node, for example because the node failed before this
+/// agent started. The node is then removed directly from the catalog, if its `serfHealth` check
+/// there is critical.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt; Consul 2.1 documentation,
 /// "Agent HTTP API".
@@ -97,7 +100,8 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     let wan_pool = &api.membership.wan;
     let datacenter = &api.config.node.datacenter;
 
-    // The WAN pool is searched even without the parameter `wan`.
+    // A server can be a member of both gossip pools, so always try to remove the node from the WAN
+    // pool. The query parameter `wan` only says to leave the LAN pool alone.
     let has_left_wan = wan_pool.force_leave(&name, datacenter, prune).await;
     if !is_wan_only {
         let lan_member = lan_pool
@@ -153,9 +157,12 @@ async fn is_failed_in_catalog(api: &Api, call: &Call, name: &str) -> bool {
     })
 }
 
-/// Asks the leader to remove a server. The leader refuses while it believes that the server is
-/// running, and needs a moment to notice a stop, so this retries for a few seconds.
-/// A refusal that lasts is not reported as an error.
+/// Asks the leader to remove a server from the Raft cluster. The leader refuses while it believes
+/// that the server is running. It needs a moment to notice that a server has stopped, so this
+/// retries for a few seconds.
+///
+/// If the leader still refuses, the server really is running. `force-leave` is meant to leave a
+/// running server in place, so this returns `Ok` in that case too.
 async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
     let Some(raft_id) = raft_id(&*lookup::system(api).await?, name) else {
         return Ok(());
@@ -194,8 +201,8 @@ async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError
     }
 }
 
-/// Finds the Raft id of a current or former server by its name. Returns `None` if `system` does not
-/// list the server. That can happen to the only server of a cluster, before it has been recorded.
+/// Finds the Raft id of the server called `name`. `system` lists the cluster's current servers and
+/// those that have left, and both lists are searched. Returns `None` if neither has the name.
 fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
     let current = system.servers.iter().map(|row| &**row);
     let former = system.left_servers.iter().map(|left| &left.server);
@@ -205,8 +212,9 @@ fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
         .map(|row| row.raft_id)
 }
 
-/// How long to retry the removal of a server. The leader considers a server stopped after three
-/// seconds of silence.
+/// How long `force-leave` keeps asking the leader to remove a server. The leader refuses until it
+/// has heard nothing from that server for three seconds. This limit is a little longer, so that a
+/// server that has only just stopped can be removed.
 const STOP_NOTICED_TIME_MAX: Duration = Duration::from_secs(4);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The default ports of gossip.

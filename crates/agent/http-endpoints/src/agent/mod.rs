@@ -61,8 +61,8 @@ fn grpc_port(api: &Api, addresses: &[ListenAddress]) -> i32 {
     first_port(&addresses).map_or(-1, i32::from)
 }
 
-/// The supported Envoy versions. Nomad runs the image of the first version in this list, which is
-/// also the one that our tests run.
+/// The supported Envoy versions, as reported by `/v1/agent/self`. The order matters: Nomad reads
+/// that endpoint, and runs the Envoy image of the first version. Our tests run that version too.
 const ENVOY_VERSIONS: [&str; 4] = ["1.40.2", "1.39.0", "1.38.0", "1.37.0"];
 
 /// Handles `/v1/agent/self`: this agent's configuration, gossip member and statistics.
@@ -159,7 +159,9 @@ fn wire_member(member: &Member) -> wire::Member {
         .tags
         .iter()
         .filter(|(name, _)| !agents::is_own_tag(name));
-    // Report the server role for every server, even one that hides that role from Consul agents.
+    // A Tribune server may call itself a client in its `role` gossip tag, so that Consul agents in
+    // the same pool do not send it their RPC calls. Users of the HTTP API should still see it as a
+    // server, so correct that tag in the response.
     let is_server_role = |name| name == agents::ROLE && agents::is_server(member);
     let tags = tags.map(|(name, value)| {
         let value = if is_server_role(name) {
@@ -328,7 +330,9 @@ pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         api.membership.lan.members()
     };
     let permissions = access::permissions(&api, &call.caller).await?;
-    // Record in the token's usage counts that it was used to read all nodes.
+    // The agent counts which permissions each ACL token uses, so that operators can derive a policy
+    // from the counts. Filtering the member list below does not add to those counts. So record here
+    // that this token has been used to read all nodes.
     permissions.count(Resource::Node.read("").and_below());
     let visible = RowFilter::new(&permissions);
     let mut members: Vec<_> = members.iter().map(wire_member).collect();

@@ -88,8 +88,9 @@ fn profile_duration(seconds: u64) -> Result<Duration, HttpError> {
     Ok(duration)
 }
 
-/// Returns a profile of the memory that the agent accounts for. Each sample is a stack of two
-/// names: the user of the memory, and its group.
+/// Returns a heap profile that is built from the agent's own memory counters. In place of a call
+/// stack, each sample has two labels: what the memory holds, such as "long bodies", and a broader
+/// category, such as "queues".
 fn heap(api: &Api) -> Profile {
     let api_uses = [
         ("rows as JSON", "caches", api.caches.fragments.bytes()),

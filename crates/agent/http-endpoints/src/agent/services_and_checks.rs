@@ -445,6 +445,9 @@ fn severity(status: &str) -> u8 {
     }
 }
 
+/// Maps the health status of a service to the HTTP status code that `/v1/agent/health/service/`
+/// responds with.
+///
 /// Source: Consul 2.1 documentation, "Agent HTTP API".
 fn status_code(status: &str) -> StatusCode {
     match status {
@@ -464,7 +467,8 @@ fn health_reply<T: Serialize>(
     status: Result<&str, String>,
     found: &T,
 ) -> Reply {
-    // Both types are `text/plain`, but only `TYPE_TEXT` names a charset.
+    // Use the same content types as Consul. It sends a health status as `text/plain`
+    // (`TYPE_PLAIN`), but its "not found" message as `text/plain; charset=utf-8` (`TYPE_TEXT`).
     let (code, reason, text_type) = match &status {
         Ok(status) => (status_code(status), *status, TYPE_PLAIN),
         Err(missing) => (StatusCode::NOT_FOUND, missing.as_str(), TYPE_TEXT),

@@ -273,7 +273,9 @@ pub struct Read<'a, T> {
     pub query: CatalogQuery,
     /// Extracts the rows from the body of an answer, if they have the expected type.
     rows: fn(&Body) -> Option<&T>,
-    /// True if a Consul agent would answer this read from its streaming cache.
+    /// True if a Consul agent would answer this request from its streaming cache. Consul sends
+    /// different headers in that case, such as `X-Consul-Query-Backend: streaming`, and Tribune
+    /// imitates them. This field affects only the headers.
     pub is_streamed: bool,
     /// Whether the response's headers report a cache hit, a miss, or neither. This does not affect
     /// where the data comes from.
@@ -395,11 +397,12 @@ impl<'a, T: Default> Read<'a, T> {
     }
 
     /// A query result caches its JSON encodings in numbered slots. This returns the slot to use for
-    /// this request, which is normally the endpoint's own slot number, `view`.
+    /// this request, which is normally `view`, the slot number that the endpoint passes in.
+    /// Endpoints that run different queries may use the same number.
     ///
-    /// The query `Catalog::Nothing` gets `UNSHARED_VIEW` instead, which turns caching off. Every
-    /// endpoint can run that query, and they all share its result. With caching, an endpoint could
-    /// receive JSON that a different endpoint had stored in the same slot.
+    /// Any endpoint may also run `Catalog::Nothing`, a placeholder query with an empty result.
+    /// There, one endpoint could find another endpoint's JSON in its slot. So that query gets
+    /// `UNSHARED_VIEW`, which turns caching off.
     fn cache_slot(&self, view: usize) -> usize {
         if self.query.what == Catalog::Nothing {
             UNSHARED_VIEW
@@ -461,13 +464,15 @@ struct List {
     shared: Arc<SharedAnswer>,
     view: usize,
     layout: Layout,
-    /// The rows to encode. Empty if `shared` has already cached the JSON for this `view` and
-    /// `layout`.
+    /// The items to encode as JSON. This is empty if an earlier request has already encoded the
+    /// same list in the same format, because that JSON is cached with the query result in `shared`.
     pieces: Vec<Piece>,
 }
 
 impl List {
-    /// Encodes the list: a short one at once, and a long one on the threads for long work.
+    /// Encodes these catalog rows as a JSON response. A short list is encoded right here. A long
+    /// one is encoded on a separate thread pool (`long_work`), so that it does not hold up other
+    /// requests.
     async fn reply(self, api: &Arc<Api>, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {
         if self.is_quick() {
             return self.encode(api, transfer);
@@ -479,7 +484,8 @@ impl List {
             .await?
     }
 
-    /// True if the list has at most `ROWS_QUICK_MAX` rows.
+    /// Returns true if the list is short enough to be encoded as JSON on the current thread,
+    /// without noticeably delaying other requests.
     fn is_quick(&self) -> bool {
         self.pieces
             .iter()

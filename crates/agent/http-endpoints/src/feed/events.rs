@@ -35,8 +35,11 @@ pub fn count(batch: &Batch) -> usize {
     }
 }
 
-/// Encodes one part of a batch, starting with the row or change number `first`. Returns the bytes,
-/// and the number at which the next part starts.
+/// Encodes some of the entries of `batch` as server-sent events. `batch` holds either changes to
+/// rows, or a snapshot of all rows, and may be too large to encode at once.
+///
+/// Encoding starts at entry number `first`, and stops once the output has reached `PART_BYTES`.
+/// Returns the output, and the value of `first` for the next call.
 pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let mut number = first;

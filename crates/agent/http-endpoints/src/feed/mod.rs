@@ -130,7 +130,8 @@ enum Sending {
     Whole(Bytes),
     Parts {
         batch: Box<Batch>,
-        /// The position in `batch` of the row or change with which the next part starts.
+        /// A large batch is encoded and sent to the client in several chunks. This is the position
+        /// of the first entry of `batch` that has not been encoded yet.
         next: usize,
         _memory: Option<Reservation>,
     },
@@ -179,7 +180,10 @@ impl Feed {
         let is_same_for_all_clients = self.filters.is_none() && !translates;
         let is_small_change = shared.snapshot.is_none() && batch_bytes <= SHARED_BYTES_MAX;
         if is_same_for_all_clients && is_small_change {
-            // Each way of showing values has its own cached encoding.
+            // Encode the changes once, and cache the bytes for other clients. `values` is the
+            // client's choice of what each event contains: the new value of the changed row, both
+            // the old and the new value, or only a hash. Each choice gives different bytes, so each
+            // has its own cache slot.
             let cache_slot = values as usize;
             let encoded = shared
                 .shared()
@@ -249,8 +253,9 @@ fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
     let mut encoded = Vec::new();
     let mut next = 0;
     while next < events::count(batch) {
-        // `Contact::default()` is a dummy value. `events::part` uses the leader contact information
-        // only at the end of a full snapshot, and this batch contains none.
+        // `Contact::default()` is a dummy value. `events::part` needs the state of the contact with
+        // the leader only when it encodes a full copy of the watched data. This function is called
+        // only for batches of incremental changes.
         let (part, after_part) = events::part(batch, next, values, Contact::default());
         encoded.extend(part);
         next = after_part;

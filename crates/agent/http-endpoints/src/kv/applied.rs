@@ -74,12 +74,12 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
             .await
         {
             // The HTTP client wrote some KV keys at `index`, and asks which nodes have applied that
-            // write. `intact_count` says how many of those keys have not been overwritten since.
+            // write. `goal` is the version of the keys that a node must have for the answer to be
+            // yes.
             //
-            // Set `goal` to the version that a node needs in order to count, replacing any earlier
-            // goal. If no key was overwritten, every version from `index` on contains the client's
-            // values. Otherwise a later version may lack them, so a node needs exactly the version
-            // at `index`.
+            // `intact_count` says how many of the client's keys have not been overwritten since. If
+            // all are intact, every version from `index` on contains the client's values. Otherwise
+            // a later version may lack them, so only the version at `index` will do.
             Ok(intact_count) => {
                 let written = Written {
                     index,

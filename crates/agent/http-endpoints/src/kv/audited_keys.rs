@@ -16,8 +16,9 @@ pub(crate) struct ChangedKeys {
     notes: AuditNotes,
     caller: Caller,
     prefix: Key,
-    /// The modify index of each key before the write. `None` if the audit log is off, or if the
-    /// keys could not be read.
+    /// The modify index of each key under `prefix` before the write. Comparing these with the
+    /// indexes after the write shows which keys have changed. This is `None` if the audit log is
+    /// off, or if the keys could not be read.
     before: Option<BTreeMap<Key, Index>>,
 }
 

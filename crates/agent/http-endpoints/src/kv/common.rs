@@ -170,11 +170,12 @@ pub(super) fn refused(refusal: Refusal) -> HttpError {
     }
 }
 
-/// Replaces the empty prefix `""` in a server's error message with `"/"`, as the command line
-/// writes it.
+/// Replaces the empty KV prefix `""` in a server's error message with `"/"`, which is how users
+/// write it on the command line.
 ///
-/// The server's own wording must never change. Servers compare a hash of the results of all log
-/// entries, and that hash includes these messages.
+/// This is done here, just before the message goes to the client, because the code that produces
+/// the message must not change. The message is part of the result of a log entry, and servers of
+/// all versions compare a hash of those results.
 pub(super) fn name_root(message: &str) -> String {
     let words = message
         .split(' ')

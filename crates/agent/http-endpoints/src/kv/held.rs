@@ -24,8 +24,11 @@ pub(super) struct WrittenAndHeld {
     pub held: Vec<String>,
 }
 
-/// Reads the locked keys under a prefix, sorted by key. An error yields an empty list: older
-/// servers do not support this query, and a failed read must not fail a write that has succeeded.
+/// Reads the keys under `prefix` that a session has locked, sorted by key. Bulk KV writes skip
+/// locked keys, and use this list to tell the client which keys were skipped.
+///
+/// An error yields an empty list. The list is only informational, so the client's request should
+/// not fail over it, for example because an older server does not support the query.
 pub(crate) async fn rows(api: &Api, prefix: &Key, read: Read) -> Vec<Arc<KvRow>> {
     let found = api.cluster.read(query::held_keys(prefix.clone()), read);
     found.await.map(|rows| rows.to_vec()).unwrap_or_default()

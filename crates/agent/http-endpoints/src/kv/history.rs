@@ -188,7 +188,9 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             None => UNDO_REASON.to_owned(),
         };
     }
-    // For a prefix, the audit log lists the keys that have changed, so note their state first.
+    // The undo below reverts a key, or all keys under a prefix, to earlier values. For a prefix,
+    // the audit log should name each key that the undo changes. So record the state of the keys
+    // now, to compare it afterwards.
     let audited_keys = if target.is_prefix {
         Some(ChangedKeys::before(&api, &call.notes, &call.caller, &target.key).await)
     } else {
@@ -201,11 +203,10 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     });
     let written = common::propose(&api, command, &write).await?;
     let mut locked_keys = Vec::new();
-    // We have just reverted a key, or all keys under a prefix, to earlier values. For a prefix,
-    // `audited_keys.name` adds the keys that have changed to the audit log.
+    // This branch runs if the undo has reverted a whole prefix rather than a single key.
+    // `audited_keys` is `Some` in exactly that case, even if the audit log is off.
     //
-    // `audited_keys` is `Some` for every prefix, even if the audit log is off. So the rest of this
-    // branch does not depend on auditing.
+    // First add the names of the reverted keys to the audit log, if there is one.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
         // An undo skips keys that a session has locked, so list the locked keys in the HTTP

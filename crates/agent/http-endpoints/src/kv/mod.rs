@@ -58,8 +58,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let names_only = call.params.has("keys");
     let recurse = call.params.has("recurse");
     let is_blocking = options.read.wait.is_some();
-    // While a blocking query waits, record that its client is watching the key, so that operators
-    // can see it with `?applied`.
+    // While a blocking query waits, record that its client is watching the key. Operators can list
+    // the watching clients with `GET /v1/kv/<key>?applied`.
     let _listening = if is_blocking {
         api.reports.listen(ListenerKey {
             key: key.clone(),

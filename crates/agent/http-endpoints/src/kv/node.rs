@@ -30,12 +30,17 @@ use super::common::{answer, duration, number};
 /// reach the nodes in steps). If reading those fails, the query waits this long before it responds.
 /// Otherwise it would return at once, and the client would retry in a busy loop.
 const STEPS_ERROR_PAUSE: Duration = Duration::from_secs(2);
-/// How long a read waits for the keys that a staged rollout has just written to reach this agent.
+/// How long `/v1/agent/kv/` waits for this agent's copy of the KV store to catch up.
+///
+/// A staged rollout gives some nodes new values early, and writes them to the KV store at the end.
+/// Until that write reaches this agent, a response would take the node back to the old values.
 const WRITTEN_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The size limit of the status that a program such as `tribune sync` reports to its agent. The
 /// status holds a name, a key prefix, a hash and an error message.
 const STATUS_BYTES_MAX: usize = 4 << 10;
-/// The size limit of a status as JSON, which is longer than its binary encoding.
+/// The size limit for the JSON body in which a program such as `tribune sync` reports its status.
+/// `STATUS_BYTES_MAX` applies to the compact binary encoding of the same status, so the JSON needs
+/// a higher limit.
 const STATUS_JSON_BYTES_MAX: usize = 4 * STATUS_BYTES_MAX;
 
 /// Returns the values that this node should use for the KV keys under a prefix. They can differ
@@ -47,7 +52,9 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let requested = Options::parse(&call, &api.config)?.read;
     common::refuse_blocked(&api, &prefix.to_string())?;
-    // A wait for index 0 would not block, so use at least 1.
+    // A blocking query here also waits for changes to staged rollouts (KV writes that reach one
+    // group of nodes after another). The parameter `steps` is the index of the last such change
+    // that the client has seen. A query with index 0 would return at once, so use at least 1.
     let seen_steps_index = Index(number(&call, "steps")?.unwrap_or_default().max(1));
 
     // With a `Wait`, each of these reads is a blocking query. With `None`, it answers at once.
@@ -125,20 +132,24 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         // supply the cluster's id, so leave the field out.
         Err(ClusterError::UnknownRequest) => None,
         // Send the client the id of the cluster that the keys were read from, so that it can notice
-        // when the cluster has been rebuilt. Send an empty id if the id could not be fetched from a
-        // server. `proof.of` also returns an empty id if it cannot be sure that `stored_rows` came
-        // from that same cluster.
+        // when the cluster has been rebuilt.
+        //
+        // `proof` is the result of a separate query for that id. The cluster could have been
+        // rebuilt between that query and the one for the keys, so `proof.of` checks that the two
+        // results match. If they do not, or if the query has failed, send an empty id.
         proof => Some(
             proof
                 .map(|proof| proof.of(&stored_rows))
                 .unwrap_or_default(),
         ),
     };
-    // `stored` holds the KV keys as this agent has read them. Respond with 503 if they are too old
-    // to use, which happens in two cases:
-    // - `stored.at` is 0, so they were read before any Raft log entry was applied.
-    // - `steps.apply` returns `None`. This node has then already received newer values through a
-    //   staged rollout (a write that reaches the nodes in steps).
+    // `stored` holds this agent's copy of the KV keys. `steps.apply` adds the values that this node
+    // gets early from staged rollouts (writes that reach one group of nodes after another).
+    //
+    // Respond with 503 if the copy is too old to use, which happens in two cases:
+    // - `stored.at` is 0, so the keys were read before any Raft log entry was applied.
+    // - `steps.apply` returns `None`. A rollout has then finished and moved its values to the KV
+    //   store, but the copy does not have them yet.
     let has_applied_entries = stored.at.0 > 0;
     let (version, rows) = match steps.apply(stored.index, &stored_rows) {
         Some(applied) if has_applied_entries => applied,
@@ -205,7 +216,8 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
     {
         return Ok(());
     }
-    // The permission may have been granted after this agent cached the token, so ask a server.
+    // The caller's token may not read this prefix, according to the ACL rules that this agent has
+    // cached. Those rules may be out of date, so ask a server before refusing the request.
     Ok(api
         .cluster
         .permissions(call.caller.clone(), Consistency::Default)

@@ -121,7 +121,9 @@ pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&keys, layout))
 }
 
-/// Keeps only the edits that would change the store now. Edits of locked keys are dropped.
+/// Returns those of `edits` that a bulk KV write would really carry out now, for the response to a
+/// dry run. This leaves out edits that change nothing. It also leaves out edits of keys that a
+/// session has locked, because the real write skips those.
 async fn effective_edits(
     api: &Api,
     write: &Write,
@@ -191,8 +193,8 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&WrittenAndHeld { written, held }, layout))
 }
 
-/// Validates the edits of a push. Rejects keys that `/v1/kv/` would refuse to write, or could not
-/// read back.
+/// Validates the entries of a request to `/v1/kv-push/`, which sets or deletes many KV keys at
+/// once. Rejects keys that `/v1/kv/` would refuse to write, or could not read back.
 fn validate_edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
     let bytes: usize = sent.iter().map(|edit| edit.value.0.len()).sum();
     if sent.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
@@ -466,7 +468,8 @@ fn to_wire(rollout: &Rollout) -> wire::Rollout {
     }
 }
 
-/// Stops a write to a KV prefix that is being rolled out to the nodes in steps, and undoes it.
+/// Stops the staged rollout under a KV prefix, and undoes its changes. A staged rollout gives new
+/// KV values to one group of nodes after another, instead of to all nodes at once.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::allowed_target(&api, &call)?.key;
     let id = number(&call, "id")?.map(Index);

@@ -29,8 +29,9 @@ pub(super) struct IntentionRow {
     pub source_peer: String,
     source_sameness_group: String,
     pub source_type: String,
-    /// The action is empty if the intention has HTTP permissions. Consul 1.8 does not know those
-    /// permissions, and denies the connection unless the action is `allow`.
+    /// `allow` or `deny`, or empty if the intention has HTTP permissions instead. A Consul 1.8
+    /// agent cannot enforce HTTP permissions. It treats the empty action as `deny`, which is the
+    /// safe outcome.
     action: String,
     permissions: Vec<Permission>,
     meta: StringMap,
@@ -43,8 +44,11 @@ pub(super) struct IntentionRow {
 }
 
 impl IntentionRow {
-    /// Converts an intention for the proxies of a Consul agent. An intention that requires a JWT
-    /// becomes a denial, as it does in Tribune's own proxies.
+    /// Converts an intention to the form that a Consul agent uses to authorize the connections of
+    /// its proxies.
+    ///
+    /// Tribune does not support the verification of JWTs. An intention that requires a JWT is
+    /// therefore sent as `deny`, or callers without a valid JWT would get through.
     pub fn for_proxies(intention: &Intention) -> IntentionRow {
         let mut api = intention.shown();
         if intention.needs_jwt {

@@ -134,8 +134,8 @@ struct ServiceDump {
     nodes: Vec<CheckServiceNode>,
     /// The instances of cluster peers. This is always nil, because Tribune has no peers.
     imported_nodes: (),
-    /// The links between gateways and services. Tribune always sends nil, although the web UI of
-    /// recent Consul versions could show the links in its list of services.
+    /// In this field, Consul lists which services each gateway serves, for display in its web UI.
+    /// Tribune does not implement that list, and always sends nil.
     gateways: (),
 }
 
@@ -158,7 +158,9 @@ async fn all_instances(context: Context, selection: InstanceSelection) -> Result
     };
 
     let wanted_kind = use_service_kind.then_some(service_kind);
-    // Calls that read the same rows for the same kind share one encoded reply.
+    // The encoded reply is cached with the query result, so that other RPC calls can reuse it. The
+    // reply depends on which service kind (such as `mesh-gateway`) the caller asked for, so that
+    // kind is the cache key.
     let cache_key = format!("{wanted_kind:?}");
     let encode = move |found: &Vec<Instance>| {
         let instances = found.iter().filter(|instance| match &wanted_kind {
@@ -187,9 +189,9 @@ struct FederationGateways {
 
 /// Lists this datacenter's mesh gateways for WAN federation.
 ///
-/// The gateways of other datacenters are left out. A gateway can fetch those with an
-/// `Internal.ServiceDump` call addressed to the other datacenter. That call needs no gateway to get
-/// there, because Tribune's servers connect to each other directly.
+/// Consul's servers also list the gateways of other datacenters, because they can reach those
+/// datacenters only through gateways. Tribune's servers connect to each other directly. So a
+/// gateway can simply ask another datacenter for its gateways, with an `Internal.ServiceDump` call.
 async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
     let found = context.read(query::all_instances()).await?;
     let datacenter = context.api.config.node.datacenter.clone();

@@ -141,7 +141,8 @@ async fn execute(context: Context, request: ExecuteRequest) -> Result<Reply, Rpc
         near: request.source.node,
         agent: request.agent.node.into(),
         agent_datacenter: request.agent.datacenter,
-        // The agent translates addresses to WAN addresses itself.
+        // Return the instances with their LAN addresses. The Consul agent that made this RPC call
+        // replaces them with WAN addresses itself, if it is configured to do so.
         uses_wan_addresses: false,
         client: request.source.ip.parse().ok(),
         limit: usize::try_from(request.limit).unwrap_or_default(),

@@ -83,7 +83,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .map(|entry| explain_instance(entry, &tags, dns_only_passing))
         .collect();
     apply_panic_threshold(&in_catalog, &tags, dns_only_passing, &mut instances);
-    // `is_remote` means that the request is for another datacenter, as with `?dc=`.
+    // With `prefer_zone`, DNS leaves out the instances that are far from the client's availability
+    // zone. Add a note to each instance that is left out for that reason. The setting applies only
+    // within this agent's datacenter, so skip this if the request is for another one (`is_remote`).
     if api.config.dns.prefers_zone && !api.membership.is_remote {
         add_zone_notes(
             &api,
@@ -103,8 +105,11 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if let Some(local) = local {
         // Also list the instances that are registered with this agent, but have not reached the
         // catalog yet. They are appended to the first page of results, even if that exceeds
-        // `limit`. They are left out if the request has an `offset`, or asks for a particular node
-        // or instance.
+        // `limit`.
+        //
+        // Leave them out if the request has an `offset`, so that later pages do not repeat them.
+        // Also leave them out if it filters by `node` or `service-id`, because `unsynced` does not
+        // apply those filters.
         let is_narrowed = ["offset", "node", "service-id"]
             .iter()
             .any(|param| call.params.has(param));
