@@ -71,10 +71,10 @@ pub fn check(
         report
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
-        // After the promotion, the old primary has to replicate from us. If it has no replication
-        // token configured, it uses ours, whose id we include when we announce the promotion. If
-        // `error` shows that our token is missing or does not work, tell the operator that the old
-        // primary needs its own.
+        // `error` says why we cannot replicate from the current primary. If the cause is our
+        // replication token, the operator needs a second warning. After the promotion, the old
+        // primary will replicate from us. Unless it has a replication token of its own, it will
+        // borrow ours, which does not work.
         if error.is_about_token() && context.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \
@@ -128,15 +128,16 @@ fn add_differing_rows(context: ServerContext<'_>, is_planned: bool, obstacles: &
     }
 }
 
-/// Returns a message that blocks promotion to primary if this datacenter has not finished its first
-/// replication of ACLs or configuration entries. Replication by older versions of Tribune does not
-/// count, because it records no write history.
+/// Returns a message that blocks this datacenter's promotion to primary if it may not have all of
+/// the primary's ACLs and configuration entries yet. The promotion is blocked until this datacenter
+/// has a record that its first replication of that data is complete.
 fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option<String> {
     let name = context.name();
     let previous = context.primary();
     let copies = context.view.copies();
-    // `has_learned` is true once we have replicated a kind of data together with the primary's
-    // write history. If that holds for every kind, nothing blocks the promotion.
+    // A datacenter must have the primary's data before it can take the primary's place.
+    // `has_learned` is true for a kind of data once we have a record that it was replicated
+    // completely.
     if context
         .owned_scopes()
         .all(|scope| copies.has_learned(&scope))
@@ -144,10 +145,11 @@ fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option
         return None;
     }
 
-    // For some ACL data or configuration entries, we have no record of a completed replication from
-    // the primary. Either replication has not finished, or it was done by an older version of
-    // Tribune, which kept no such record. In the second case, `origins` is not empty: it identifies
-    // the cluster from which the data came.
+    // For ACLs or configuration entries, we have no record that replication from the primary has
+    // ever completed. It may still be running. Or it may have been done by an older version of
+    // Tribune, which did not record completion. The operator gets a different message for each
+    // case. Older versions did record which cluster the data came from, so we recognize their work
+    // by `origins` not being empty.
     let was_copied_without_lineage = context
         .owned_scopes()
         .filter(|scope| !copies.has_learned(scope))
@@ -163,7 +165,9 @@ fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option
     ))
 }
 
-/// Returns true while this datacenter does not yet know which of its rows differ from its primary.
+/// Returns true while this datacenter is still comparing all its ACLs or configuration entries with
+/// the primary's. Such a full comparison happens when replication starts, and again after a restore
+/// or a local edit. Until it ends, we cannot tell whether both datacenters have the same data.
 pub fn is_comparing(context: ServerContext<'_>) -> bool {
     let mut streams = context
         .owned_scopes()
@@ -184,7 +188,8 @@ pub(crate) fn lacks_tokens(context: ServerContext<'_>) -> String {
     )
 }
 
-/// Returns true if the primary has changed since the checks in `report` were made.
+/// `report` lists what prevents this datacenter from being promoted to primary. Returns true if the
+/// report is obsolete, because a different datacenter has become the primary since it was made.
 pub fn is_outdated(context: ServerContext<'_>, report: &Promotion) -> bool {
     context.primary() != report.previous
 }
@@ -209,13 +214,15 @@ pub fn peers_with_newer_rows(context: ServerContext<'_>, peers: &[Peer]) -> Vec<
         .collect()
 }
 
-/// Returns the query that fetches the rows which a peer has and this datacenter lacks.
+/// Before this datacenter is promoted to primary, it checks whether other datacenters have received
+/// changes that it has missed. Returns the query that asks the datacenter `peer` for those changes.
+/// `scope` selects either ACLs or configuration entries.
 pub fn query(context: ServerContext<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
     let stream = context.view.copies().streams().get(scope);
-    // `cursor` is the position up to which we have replicated another datacenter's log. We can ask
-    // `peer` for just the changes since that position only if `peer` is that datacenter. `peer`
-    // must also share its write history with us (`is_foreign` is false). Otherwise, ask for all
-    // rows.
+    // `cursor` is the position up to which we have replicated another datacenter's log. If `peer`
+    // is that datacenter, ask only for the changes after that position. But if `peer` is a
+    // different datacenter, or has been replaced by an unrelated cluster (`is_foreign`), the
+    // position means nothing to it. Then ask for all rows.
     let stream = stream.filter(|stream| stream.settings.source == peer && !stream.is_foreign);
     let after = stream.and_then(|stream| stream.cursor);
     let detail = if after.is_some() {
@@ -247,10 +254,10 @@ pub fn compare(
     for change in &changes {
         let (id, state, source) = match change {
             // We are checking whether this datacenter lags too far behind to be promoted, and the
-            // datacenter `peer` has a version of this row that we lack. Report the row as missing
-            // only if the write came from the primary. If `peer` is a secondary and made the write
-            // itself, the primary could not have sent it to us, so lacking it does not mean that we
-            // lag behind.
+            // datacenter `peer` has a version of this row that we lack. Report the row as missing,
+            // unless `peer` is a secondary and wrote that version itself. A secondary's own writes
+            // are not replicated to other datacenters, so lacking one does not mean that we lag
+            // behind.
             RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == context.primary() =>
             {
@@ -310,10 +317,11 @@ pub fn catch_up(
     if !shares_history {
         return Ok(Vec::new());
     }
-    // Do not let the rows from `peer` overwrite edits that were made in this datacenter. A
-    // secondary would save the overwritten edits in conflict records for the operator. But we are
-    // about to become the primary, and a primary keeps no conflict records, so the edits would be
-    // lost. Once `peer` replicates from us, it reports the differing rows to the operator.
+    // We are about to become the primary, and are fetching the latest changes from the datacenter
+    // `peer` first. Do not let those changes overwrite edits that were made in this datacenter. A
+    // secondary can save an overwritten edit for the operator to review, but a primary cannot, so
+    // the edit would be lost. The operator still learns of the difference, because `peer` reports
+    // it once it replicates from us.
     plan.spare_own_rows(context);
     // `learned` is merged into our version vector, to record that we have all the writes of `peer`.
     // If we have skipped one of those writes to keep a local edit, record nothing. Otherwise, when
@@ -336,26 +344,27 @@ pub fn catch_up(
     Ok(parts.commands)
 }
 
-/// Returns true if we have already replicated another datacenter's log at least up to the position
-/// `target`. That datacenter reported `target` when it answered `query`. `cursor` is the position
-/// that our replication has reached.
+/// Returns true if our replication of another datacenter's log, which is at the position `cursor`,
+/// has reached the position `target`. `query` is the request with which we asked for `target`. It
+/// is passed because it records where `cursor` was at that time.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
     // `cursor` is how far we have replicated another datacenter's log, and `target` is the position
-    // that we want to reach. Their indexes can be compared only if that datacenter has not lost
-    // part of its log in between. This is certain if both have the same `epoch`, which changes with
-    // each election or restore.
+    // that we want to reach. Comparing their indexes is wrong if that datacenter has lost the end
+    // of its log and reused the indexes. This cannot have happened if both positions have the same
+    // `epoch`, which changes with each election or restore.
     //
-    // Different epochs may be due to just an election. So also compare the indexes if both have the
-    // same `era`, which changes only with a restore or a recovery. In that case, `cursor` must also
-    // have moved since we asked for `target` (`query.after` is its value at that time). A cursor
-    // that has not moved could point at writes that were lost in a rollback.
+    // If only the `era` is the same, there was an election but no restore. The datacenter may still
+    // have lost writes, if its servers were started from old disk images. So in that case, compare
+    // the indexes only if `cursor` has moved since we asked for `target`. A cursor that has just
+    // moved comes from the datacenter's present log.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
     is_comparable && cursor.index >= target.index
 }
 
-/// Returns the announcement that makes this datacenter the primary. Returns `None` if it already is
-/// the primary, and every reachable datacenter in the federation agrees.
+/// Builds the announcement that this datacenter is the new primary. The other datacenters read it
+/// from our status, and then switch to us. Returns `None` if no announcement is needed, because we
+/// are the primary already and every reachable datacenter in the federation agrees.
 pub fn claim(context: ServerContext<'_>, peers: &[Peer]) -> Option<Claim> {
     let is_accepted_as_primary = context.is_primary()
         && related_peers(context, peers).all(|(_, status)| status.primary == context.name());
@@ -390,11 +399,11 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     ownership.was_primary |= context.is_primary();
-    // `claim` announces that a datacenter was promoted to primary, and is the first such
-    // announcement that we receive. If our `primary_datacenter` setting already names that
-    // datacenter, we assume that the operator edited the setting to match the promotion.
-    // `configured_in` is the number of promotions that had happened when the setting was last
-    // edited, so update it to include this one.
+    // This is the first promotion that we hear of, and our `primary_datacenter` setting already
+    // names the promoted datacenter. So the setting is up to date, however many promotions came
+    // before. Record that in `configured_in`, the number of promotions that the setting takes into
+    // account. If that number were too low, we could mistake a later edit of the setting for an
+    // outdated one, and ignore it.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

@@ -21,10 +21,10 @@ use crate::context::command;
 use crate::status::{answered, newer_claim, rank, related_peers, supersedes};
 use crate::{Peer, ServerContext, promotion};
 
-/// The shortest pause between two rounds of asking the other datacenters who the primary is. The
-/// pause doubles up to `SURVEY_PAUSE_MAX`, because the reason to ask may never go away. For
-/// example, an unrelated cluster in the WAN pool may keep advertising a new primary that this
-/// datacenter never accepts.
+/// When gossip advertises a new primary datacenter, a server repeatedly asks the other datacenters
+/// to confirm it. This is the shortest pause between two rounds of asking. The pause doubles up to
+/// `SURVEY_PAUSE_MAX`, because the confirmation may never come. For example, the advertisement may
+/// be from an unrelated cluster in the WAN pool.
 const SURVEY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// How long a datacenter that is becoming the primary tries to fetch the others' last changes.
@@ -58,20 +58,21 @@ pub struct OwnershipReconciler {
     /// How long to wait before asking the other datacenters again who the primary is. The wait
     /// doubles each time.
     survey_pause: Duration,
-    /// The announcement of a new primary, if the other datacenters reported one when they were last
-    /// asked.
+    /// This server polls the other datacenters to learn whether one of them has been promoted to
+    /// primary. If the last poll found a new promotion, this is the promoted datacenter's
+    /// announcement.
     found_claim: Option<Claim>,
-    /// While this datacenter is becoming the primary, it waits a limited time to fetch the other
-    /// datacenters' latest changes. This is when that wait began, or `None` if it has not begun.
-    /// The time is reset as long as something else, such as missing tokens, keeps this datacenter
-    /// from becoming the primary.
+    /// Before this datacenter becomes the primary, it tries for a limited time to fetch the other
+    /// datacenters' latest changes. This is the moment from which that time is measured, or `None`
+    /// if this datacenter is not becoming the primary.
     takeover_wait_since: Option<Duration>,
     /// The reason why this datacenter cannot become the primary, as a message for the operator.
     obstacle: Option<String>,
 }
 
 impl OwnershipReconciler {
-    /// Decides what to do next.
+    /// Decides what this server must do next to keep its record of the primary datacenter up to
+    /// date.
     ///
     /// `announced` is the newest change of primary datacenter that a running server in the WAN pool
     /// advertises: its sequence number, and the name of the new primary. `is_pool_new` is true if a
@@ -133,13 +134,11 @@ impl OwnershipReconciler {
         self.found_claim = claim.cloned();
 
         if let Some(claim) = claim {
-            // Another datacenter has been promoted to primary. Before recording the promotion, wait
-            // until the Raft state has an `Ownership` record, which stores our `primary_datacenter`
-            // setting. The setting may still name the old primary. If it were first stored after
-            // the promotion, it would look as if an operator had just edited it to switch back.
-            //
-            // `context.ownership()` cannot be used for this test, because it returns a default if
-            // nothing is stored.
+            // Another datacenter has been promoted to primary. Do not record that until our leader
+            // has stored our `primary_datacenter` setting in the Raft state, as part of
+            // `Ownership`. The setting probably still names the old primary. Of a setting and a
+            // promotion, the one that is stored later takes effect, so the opposite order would
+            // switch us back to the old primary.
             let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
             if !is_ready {
                 return ReconcileStep::Idle;
@@ -161,10 +160,11 @@ impl OwnershipReconciler {
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
-            // This datacenter becomes the primary here, and needs no new `Claim` to announce that
-            // to the others. If an operator ran `operator promote`, the claim is already stored,
-            // and passing `None` keeps it. If the operator edited `primary_datacenter` instead, no
-            // claim is made.
+            // Make this datacenter the primary, without creating a `Claim` (the announcement that
+            // tells other datacenters to switch to us). If an operator ran `operator promote`, a
+            // claim is already stored, and passing `None` keeps it. If the operator edited
+            // `primary_datacenter` instead, nothing is announced, because the operator must edit
+            // that setting in the other datacenters too.
             let new_claim = None;
             ReconcileStep::Write(promotion::take_over(context, new_claim))
         } else {
@@ -217,9 +217,9 @@ impl OwnershipReconciler {
     /// datacenters whose last changes it must fetch first.
     fn continue_takeover(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
-        // Before becoming the primary, we wait a limited time for the other datacenters to send
-        // their latest changes. Restart that wait as long as something else, such as missing
-        // tokens, keeps us from becoming the primary. Otherwise, the time could be used up before
+        // Before becoming the primary, we try for a limited time to fetch the other datacenters'
+        // latest changes. We do not start fetching while `self.obstacle` blocks the promotion. So
+        // keep restarting the clock until the obstacle is gone, or the time could be used up before
         // we have fetched anything.
         if self.obstacle.is_some() || self.takeover_wait_since.is_none() {
             self.takeover_wait_since = Some(context.now);
@@ -230,10 +230,10 @@ impl OwnershipReconciler {
         // moment ago.
         let is_promoted = is_promoted(context);
         let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
-        // Choose how long to wait for the old primary to answer our status request before we take
-        // over without it. If `operator promote` was not used, we are taking over because this
-        // server was restarted with a new `primary_datacenter`. We then wait only for
-        // `REJOIN_TIME`, which gives the restarted server time to find the other datacenters again.
+        // Choose how long to wait for the old primary to answer before this datacenter becomes the
+        // primary without it. After `operator promote`, wait for all of the time that is allowed
+        // for fetching its last changes. After a restart with a new `primary_datacenter` setting,
+        // wait just long enough for this server to find the other datacenters again.
         let wait_max = if is_promoted {
             CATCH_UP_TIME_MAX
         } else {
@@ -398,23 +398,24 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     Some(command(CopyCommand::SetOwnership(wanted)))
 }
 
-/// Returns the updated record of which datacenter is the primary, after the `primary_datacenter`
-/// setting has changed to `configured`.
+/// Handles a change of the `primary_datacenter` setting to `configured`. Returns the new record of
+/// which datacenter we regard as the primary.
 ///
-/// Normally, `configured` becomes the primary. But the setting may already be outdated when the
-/// servers load it. For example, an operator promotes A and sets `primary_datacenter` to A, but
-/// promotes B before the servers load that setting. B then stays the primary.
+/// Normally, `configured` becomes the primary. The exception is a setting that was probably written
+/// before the latest promotion, and has only now been loaded. We assume that if it names a former
+/// primary, and there have been several promotions since the setting last changed. The current
+/// primary then stays.
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
-        // The servers have loaded a new `primary_datacenter`, which may name a former primary.
-        // `claim.term` minus `configured_in` is how often `operator promote` has run since the
-        // setting last changed. If it ran once, the operator evidently wants to undo that
-        // promotion.
+        // The servers have loaded a new `primary_datacenter` setting, which may name a former
+        // primary. Either the operator wants to switch back to it, or the setting is outdated. To
+        // tell which, count the promotions since the setting last changed (`claim.term` minus
+        // `configured_in`).
         //
-        // If it ran several times, the operator may have edited the configuration file after an
-        // earlier promotion, and the servers may have loaded the file only after a later one. In
-        // that case, regard the setting as outdated, and keep the current primary.
+        // With only one promotion, the edit cannot have been meant to catch up with an earlier one,
+        // so obey it. With several, the operator may have edited the file after the first, and the
+        // servers may have loaded it only after the second. In that case, keep the current primary.
         let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
         has_several_promotions && claim.former.contains(configured)
     });
@@ -430,13 +431,12 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
     ownership
 }
 
-/// Returns the command that starts ACL replication in a former primary datacenter that has no
-/// replication token configured. Without this command, the datacenter would go on managing global
-/// tokens on its own, although they belong to the new primary.
+/// A former primary datacenter may still be managing global ACL tokens on its own, although they
+/// belong to the current primary. If this datacenter is in that situation, returns the command that
+/// turns on ACL replication from the current primary.
 ///
-/// To find out whether this datacenter is a former primary, we look at the status that the current
-/// primary has reported in `peers`. The status lists the writes that the primary has replicated. If
-/// those include ACL writes made in this datacenter, we were the primary before.
+/// `peers` holds the status of each other datacenter. We use it to find out whether we were the
+/// primary before, which is so if the current primary has ACL writes that were made here.
 fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
     let (_, primary) = answered(peers).find(|(name, _)| *name == context.primary())?;
     let ownership = context.view.copies().ownership()?;

@@ -29,24 +29,24 @@ use crate::{CopyError, ServerContext};
 #[derive(Clone, Debug, Default)]
 pub struct EarlierRows {
     pub rows: Vec<CopiedRow>,
-    /// The values that identify the cluster which sent the rows, or none if they are unknown. For
-    /// ACLs this is the creation time of its anonymous token, for configuration entries the ids of
-    /// its CA roots, and for keys its cluster id.
+    /// Values that identify the cluster from which `rows` were read, or none if they are unknown.
+    /// They let us notice if an unrelated cluster has taken its place, before we overwrite our
+    /// data. The values are the creation time of the anonymous token when ACLs are replicated, the
+    /// ids of the CA roots for configuration entries, and the cluster id for KV entries.
     pub origins: Vec<String>,
-    /// True if the other datacenter was restored from a snapshot. A restore can change a cluster's
-    /// id, so an unfamiliar id in `origins` then does not prove that it is a different cluster.
-    /// This is set only when KV entries are replicated, because the cluster id is not checked for
-    /// other data.
+    /// True if we are replicating KV entries from a datacenter that was restored from a snapshot.
+    /// KV replication uses the cluster id to check that it is still reading from the same cluster.
+    /// A restore can change that id, so an unfamiliar id must then be accepted.
     pub is_restored: bool,
     pub index: Index,
 }
 
-/// Returns true if a remote cluster is the one from which our rows came. `scope` says which rows
-/// are meant: ACLs, configuration entries or a KV prefix. This works only for rows that were
-/// replicated with the protocol of older versions of Tribune.
+/// Returns true if a remote cluster is the one from which we have replicated our rows. `scope` says
+/// which rows are meant: ACLs, configuration entries or a KV prefix.
 ///
 /// `reported` holds the values by which the remote cluster identifies itself, such as its cluster
-/// id or the ids of its CA roots. One match is enough.
+/// id or the ids of its CA roots. They are compared with the values that we stored when we
+/// replicated with the protocol of older versions of Tribune. One match is enough.
 pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, reported: &[String]) -> bool {
     origins(view, scope, source)
         .iter()
@@ -104,10 +104,10 @@ pub fn plan(
 ) -> Result<Vec<Command>, CopyError> {
     let changes = differing_rows(context, scope, answer)?;
     let is_same_cluster = is_origin(context.view, scope, source, &answer.origins);
-    // `is_same_cluster` is false if the datacenter `source` reports none of the values that
-    // identify the cluster from which our rows came (see `origins`). But a snapshot restore can
-    // change a cluster's id. So if `source` was restored, and we have replicated from it before,
-    // assume that it is still the same cluster.
+    // We must not let an unrelated cluster overwrite our rows. `is_same_cluster` is false if the
+    // datacenter `source` does not have the identity that we have stored for it, such as its
+    // cluster id. But a snapshot restore can change a cluster's id. So if `source` was restored,
+    // and we have replicated from it before, assume that it is still the same cluster.
     let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
     if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes
@@ -182,10 +182,10 @@ fn differing_rows(
         let (_, new) = old_and_new.entry(id).or_default();
         *new = if is_secret_hidden {
             // Our replication token may not read secrets, so the primary sent this token without
-            // one. Fill in the secret from our token with the same accessor id. If the two tokens
-            // have different creation times, the primary has reused the id, and `with_secret`
-            // returns `None`. Setting `new` to `None` means that the row must not exist, so our
-            // token is deleted.
+            // one. Fill in the secret from our stored token with the same accessor id. If the
+            // primary has reused that id for a different token, we do not know the secret, and
+            // `with_secret` returns `None`. Our stored token is then deleted, because the primary
+            // does not have it any more.
             with_secret(context, row)
         } else {
             Some(row.clone())
@@ -223,9 +223,9 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     match (old, new) {
         (Some(old), Some(new)) => !old.has_content_of(new),
         // Delete an ACL row that the primary lacks, unless it is this datacenter's
-        // `initial_management` token. Older versions of Tribune keep that token, and our Raft
-        // leader may still run an older version. Once the upgrade is complete, normal replication
-        // deletes the token.
+        // `initial_management` token. This code runs during a rolling upgrade, and has to behave
+        // like the older version of Tribune, which keeps that token. The token is deleted once the
+        // upgrade is complete.
         (Some(CopiedRow::Acl(old)), None) => {
             let initial_secret = context.settings.initial_management.expose();
             old.token()
@@ -235,10 +235,11 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     }
 }
 
-/// Returns true if `change` deletes or overwrites a row that is stored in this datacenter.
+/// Returns true if `change` would destroy data that is stored in this datacenter. Replication
+/// refuses such a change if it comes from an unfamiliar cluster.
 ///
-/// For ACL rows, only a deletion counts. Every datacenter creates its own built-in ACL rows, so
-/// even the first replication has to overwrite those.
+/// Overwriting an ACL row is not treated as destructive. Two unrelated clusters normally share the
+/// ids of only their built-in ACL rows, and even the first replication has to overwrite those.
 fn loses_local_row(change: &Change) -> bool {
     match &change.old {
         Some(CopiedRow::Acl(_)) => change.new.is_none(),
@@ -249,9 +250,10 @@ fn loses_local_row(change: &Change) -> bool {
 /// The order in which changes to ACL rows are applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CopyOrder {
-    /// The anonymous token is written before all other replicated ACL rows. We recognize the
-    /// cluster that we replicate from by this token's creation time. Writing the token first lets
-    /// us recognize that cluster even if replication is interrupted halfway.
+    /// The anonymous token is written before all other replicated ACL rows. We use its creation
+    /// time to check that our rows came from the cluster that we are replicating from. If
+    /// replication were interrupted before it wrote this token, the next attempt would take the
+    /// primary for an unrelated cluster, and refuse to delete any row.
     AnonymousToken(AclKind),
     /// Any replicated ACL row other than the anonymous token. These rows are sorted by `AclKind`,
     /// so that a policy is stored before the roles and tokens that refer to it.
@@ -324,7 +326,8 @@ fn key_commands(context: ServerContext<'_>, prefix: &Key, changes: Vec<Change>) 
         .collect()
 }
 
-/// Converts changes to edits, and groups them so that each group fits the limits of one bulk write.
+/// Turns each changed KV entry into a check-and-set operation (an `Edit`). Splits the operations
+/// into groups that each fit the limits of one bulk write.
 fn split_into_pushes(changes: Vec<Change>) -> Vec<Vec<Edit>> {
     let mut pushes = Vec::<Vec<Edit>>::new();
     let mut push_bytes = 0;

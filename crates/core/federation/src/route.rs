@@ -22,22 +22,27 @@ const HOPS_MAX: usize = 3;
 pub enum Route {
     /// This datacenter applies the write.
     Here,
-    /// Nobody applies the write, and the caller gets this outcome.
+    /// The write is not allowed, for example because it changes a KV entry that is replicated from
+    /// another datacenter. The value is the refusal that the client gets.
     Refuse(Outcome),
     /// The write is forwarded to the primary datacenter.
     Primary,
-    /// The write deletes a row that this secondary has, but that the current primary never had. It
-    /// is applied here. It is also sent to the primary if possible, because other secondaries may
-    /// have got the same row from an earlier primary.
+    /// The write deletes a row that this secondary has, but that the current primary never had.
+    /// Replication would not delete that row, so the write is applied here.
+    ///
+    /// The write is also sent to the primary if possible. The primary records the deletion even
+    /// though it lacks the row, and so passes the deletion on to any other secondary that has the
+    /// row.
     PrimaryAndHere,
 }
 
 /// Decides whether `command` is applied in this datacenter, sent to the primary, or refused.
-/// `is_own` returns true for a row that exists here but never existed in the datacenter that we
-/// replicate from.
 ///
-/// If a server of a secondary creates a token, for a login or a new node, this function changes the
-/// command so that the token is local.
+/// `is_own` must return true for a row that exists here but never existed in the datacenter that we
+/// replicate from. Replication would never delete such a row, so its deletion is applied here.
+///
+/// If a server of a secondary creates a token itself, for example for a login, this function
+/// changes `command` to make the token local. Only the primary may create global tokens.
 pub fn route(
     context: ServerContext<'_>,
     command: &mut Command,
@@ -61,7 +66,9 @@ pub fn route(
         return Route::Here;
     }
     match acl_command {
-        // The actual primary differs from this server's setting, as it does after a promotion.
+        // Only the primary datacenter may bootstrap ACLs. Here, a promotion has moved the primary
+        // away from the datacenter that `primary_datacenter` names. So the error names the actual
+        // primary, instead of referring to that outdated setting.
         AclCommand::Bootstrap { .. } if context.primary() != context.settings.primary => {
             refuse(format!(
                 "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
@@ -88,8 +95,8 @@ pub fn route(
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
         write if write.is_global(context.view.acl()) => Route::Primary,
         // Writes of global objects were routed above, so this creates a token that is local to this
-        // datacenter. Refuse that if this datacenter replicates ACLs but has
-        // `acl.enable_token_replication` off, which is what `lacks_tokens` means.
+        // datacenter. As in Consul, a secondary allows local tokens only if
+        // `acl.enable_token_replication` is on. `lacks_tokens` is true if that setting is off.
         AclCommand::Create(row) if row.token().is_some() && context.lacks_tokens() => {
             refuse("Local tokens are disabled: set acl.enable_token_replication".to_owned())
         }
@@ -104,8 +111,9 @@ pub fn may_send_on(from: &str, hops: usize, target: &str) -> bool {
     hops < HOPS_MAX && target != from
 }
 
-/// Returns the outcome of a write that this datacenter applied before it stopped being the primary.
-/// The new primary must not apply that write again.
+/// A client may retry a write after this datacenter has applied it and then stopped being the
+/// primary. Forwarding the retry to the new primary would apply the write twice. So this function
+/// looks for the stored outcome of an earlier attempt, which the caller returns instead.
 pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
     // Ignore an earlier attempt that this datacenter refused because it was not the primary
     // (`NotOwner`). That attempt changed nothing, so the write must still be sent to the primary.
@@ -122,15 +130,18 @@ pub enum EntryRoute {
     /// had. It is applied here. It is also sent to the primary if possible, so that other
     /// secondaries with the same entry learn of the deletion.
     PrimaryAndHere,
-    /// The write deletes all or part of a configuration entry that differs between this secondary
-    /// and the primary. It is sent to the primary first, and applied in this datacenter once the
-    /// primary has responded. The second step happens even if the write changed nothing in the
-    /// primary.
+    /// The write deletes all or part of a configuration entry that has an unresolved replication
+    /// conflict: this secondary and the primary each have their own version. Replicating a deletion
+    /// from the primary might leave our version in place. So the write is applied in the primary
+    /// first, and then in this datacenter too.
     PrimaryThenHere,
 }
 
-/// Decides which datacenters apply a write of configuration entries. `is_own` returns true for an
-/// entry that exists here but never existed in the primary datacenter.
+/// Decides which datacenters apply a write of configuration entries.
+///
+/// `is_own` must return true for an entry that exists here but never existed in the primary
+/// datacenter. Replication would never delete such an entry, so its deletion has to be applied
+/// here.
 pub fn entry_route(
     context: ServerContext<'_>,
     write: &EntryWrite,
@@ -151,8 +162,8 @@ pub fn entry_route(
     }
 }
 
-/// If `write` only deletes, returns the id of the local configuration entry that it would remove,
-/// or remove an intention from.
+/// If `write` deletes a configuration entry that this datacenter stores, or one intention in such
+/// an entry, returns the id of that entry. Returns `None` for any other write.
 fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<RowId> {
     if !write.only_deletes() {
         return None;
@@ -161,9 +172,9 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
     let Ok(Some(planned)) = write::plan(entries, &Permissions::All, context.name(), write) else {
         return None;
     };
-    // Find the key of the affected configuration entry. If the whole entry is deleted, the key is
-    // in `planned.delete`. If only one of its intentions is deleted, the entry is rewritten, and is
-    // the only row in `planned.put`.
+    // `planned` lists the entries that `write` would store and delete. If `write` deletes one
+    // intention, the entry that held it is stored again, and is the only one in `planned.put`. If
+    // it deletes a whole entry, that entry's key is in `planned.delete`.
     let key = match planned.put.first() {
         Some(row) => row.key(),
         None => planned.delete.into_iter().next()?,

@@ -103,15 +103,16 @@ pub fn choose(
     let mut unmatched_names: SortedSet<&String> = names.iter().collect();
     let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
     let is_for_all = has_wildcard || names.is_empty();
-    // The operator is resolving replication conflicts. `Side::Copy` means that our rows win, and
-    // overwrite those of the datacenter that we replicate from. The operator can select all rows
-    // either with `*` or by giving no names. We treat an explicit `*` as a deliberate choice.
-    // Giving no names may be an oversight, so extra checks below then guard against overwriting the
-    // other datacenter's rows by mistake.
+    // The operator is resolving replication conflicts, and `names` lists the rows to resolve. With
+    // `-keep=copy`, the rows of this datacenter (the replica) overwrite those of the datacenter
+    // that it replicates from. An empty list selects all rows, but may be an oversight. So in that
+    // case, extra checks below guard against overwriting data by mistake. The operator can skip
+    // those checks by selecting all rows explicitly, with `*`.
     let keeps_unnamed_rows = settlement.keep == Side::Copy && names.is_empty();
-    // If the operator has selected all rows, the loop below silently skips tokens that must stay
-    // revoked. This variable holds the error for a skipped token. The error is returned only if no
-    // other row was selected.
+    // Resolving a conflict in the primary's favor must not bring back a token that was revoked
+    // here. So if the operator has asked to resolve all conflicts, the loop below skips such
+    // tokens, and saves an error in this variable. The error is returned only if nothing else is
+    // left to resolve.
     let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
@@ -186,9 +187,12 @@ pub fn check_links(
     Ok(())
 }
 
-/// Finds the policies and roles that `grants` refers to, directly or through a role, and that
-/// differ from the primary datacenter's. Returns them as `kind/name`. Rows in `chosen` are left
-/// out, because the operator is already resolving their conflicts.
+/// An operator wants to resolve replication conflicts by writing our ACL rows in `chosen` to the
+/// primary datacenter. `grants` holds the policies and roles of one of those rows.
+///
+/// Returns the ones that differ between the two datacenters and are not in `chosen`, each as
+/// `kind/name`. The policies of roles are searched too. The operator must add these to the request,
+/// or the row would grant different permissions in the primary than it does here.
 fn unchosen_links(
     context: ServerContext<'_>,
     grants: &[Grant],
@@ -204,11 +208,10 @@ fn unchosen_links(
         let Some(conflict) = context.view.copies().conflict(&linked_id) else {
             continue;
         };
-        // The operator wants to write the ACL rows in `chosen` to the primary datacenter. We are
-        // collecting the policies and roles that those rows refer to, and that would still differ
-        // between the two datacenters afterwards. `linked_id` will not differ if it is in `chosen`
-        // too, or if replication has already overwritten our version with the primary's
-        // (`Replaced`).
+        // `linked_id` is a policy or role that differs between this datacenter and the primary. We
+        // are listing those that the operator must also write to the primary, along with the rows
+        // in `chosen` that refer to them. Skip this one if it is in `chosen` already. Also skip it
+        // if replication has since overwritten our version with the primary's (`Replaced`).
         if conflict.kind == ConflictKind::Replaced || chosen.contains(&linked_id) {
             continue;
         }
@@ -220,12 +223,14 @@ fn unchosen_links(
     labels
 }
 
-/// If the datacenter that we replicate from has lost writes, an operator can repair it with our
-/// rows (`chosen`). This checks first that `peer`, a third datacenter, has not received more of the
-/// lost writes than we have.
+/// The datacenter that we replicate from can lose writes, for example when it is restored from an
+/// old snapshot. An operator can repair it by sending it our versions of the objects listed in
+/// `chosen`. Before that, this function checks that our versions are the best ones available, by
+/// comparing our replication progress with that of `peer`, a third datacenter.
 ///
 /// # Errors
-/// Fails if it has, because our rows may then be outdated.
+/// Fails if `peer` has received writes that we have missed, because our versions may then be
+/// outdated.
 pub fn check_peer(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -243,23 +248,20 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // Before our rows overwrite those of the datacenter that we replicate from, we check that
-        // they are not outdated. Another datacenter, `peer`, has writes that we lack, and `epoch`
-        // identifies the cluster and the leader's term in which they were made. If we are currently
-        // replicating that same epoch, we will receive the writes soon, so they need not block the
-        // operation.
+        // We are looking for writes that the datacenter we replicate from has lost, and that only a
+        // third datacenter, `peer`, still has. `peer` has writes that we lack from `epoch`, a
+        // stretch of one cluster's log. If that is the stretch that we are currently replicating,
+        // those writes are not lost. They just have not reached us yet.
         if Some(epoch) == current_epoch {
             continue;
         }
         // The operator wants to write our rows (`chosen`) to the datacenter that we replicate from.
-        // But a third datacenter, `peer`, has writes that we lack, which may be newer versions of
-        // those rows. The writes were made during `era`, a period between two snapshot restores of
-        // one cluster. Refuse in either of these cases:
+        // But a third datacenter, `peer`, has writes that we lack. Refuse the operator's request if
+        // those writes may include newer versions of our rows.
         //
-        // - `peer` did not make the writes itself. It may have replicated them from the same
-        //   datacenter as we do, and so be more up to date than we are.
-        // - One of our chosen rows was also last written during `era`, so `peer` may have changed
-        //   it again.
+        // If `peer` received the writes by replication, they may concern any row, so refuse. If
+        // `peer` made them itself, refuse only if one of our rows also came from `peer`, during the
+        // same `era` (a period between two snapshot restores).
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {
@@ -300,13 +302,13 @@ pub fn check_source(
         else {
             continue;
         };
-        // The operator wants to overwrite the other datacenter's row with ours. We refuse if that
-        // datacenter once had our version of the row, because it must have changed the row since,
-        // and we would undo the change.
+        // The operator wants to overwrite the other datacenter's row with ours. `write` identifies
+        // the write that produced our row. If the other datacenter has received that write, its row
+        // normally differs because it was changed afterwards. We refuse to undo that change.
         //
-        // Make an exception if both rows still have the same version. A snapshot restore can add
-        // permissions to a token without changing its version, so the rows can differ although
-        // neither is newer.
+        // But if its row was also last changed by `write`, there is no later change to undo. The
+        // rows can differ even then, because a snapshot restore can add permissions to a token
+        // without counting as a write.
         let has_same_version = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
@@ -323,12 +325,13 @@ pub fn check_source(
     Ok(())
 }
 
-/// Before the rows in `chosen` are reset to the primary datacenter's state, checks that this
-/// deletes no policy or role that a remaining row links to.
+/// An operator wants to resolve replication conflicts by resetting the ACL rows in `chosen` to the
+/// primary datacenter's state. That deletes the policies and roles in `chosen` that the primary
+/// lacks. Checks that no remaining token or role links to one of them. Only rows that differ from
+/// the primary's can have such a link, so only those are searched.
 ///
 /// # Errors
-/// Fails if a row in `chosen` exists only here, and is linked from a row that also differs from the
-/// primary but is not in `chosen`.
+/// Fails if a remaining row links to a policy or role that would be deleted.
 pub fn check_users(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,
@@ -384,8 +387,10 @@ fn label(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> String 
     format!("{kind}/{name}")
 }
 
-/// Returns the commands that write this datacenter's version of the rows in `chosen` to the
-/// datacenter that it replicates them from. The caller sends them with the operator's token.
+/// An operator can resolve replication conflicts in this datacenter's favor, for example after the
+/// datacenter that we replicate from has lost data. Returns the commands that write our versions of
+/// the rows to that datacenter. `chosen` lists the rows that the operator has selected. The caller
+/// sends the commands with the operator's token.
 pub fn for_source(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -418,8 +423,9 @@ enum WriteStage {
     DeleteTokens,
 }
 
-/// Returns a command for the datacenter that we replicate from. It stores the rows in `batch`
-/// there, and deletes those that are `None`.
+/// Builds one of the commands that resolve replication conflicts in our favor. The command is sent
+/// to the datacenter that we replicate from, and makes its rows match ours. It stores each row in
+/// `batch`, and deletes the ids whose row is `None`.
 fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
     let mut put = Vec::new();
     let mut delete = Vec::new();
@@ -432,11 +438,12 @@ fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
     command(CopyCommand::Adopt { put, delete })
 }
 
-/// Prepares one of our rows to be written to the primary datacenter, to resolve a conflict in our
-/// favor.
+/// Prepares one of our rows to be written to the primary datacenter, to resolve a replication
+/// conflict in our favor.
 ///
-/// If a policy or role has the same name as another one, it is renamed. The write then succeeds,
-/// and the tokens that link to it keep working. Other rows are returned unchanged.
+/// The primary would reject a policy or role whose name it already uses for a different one. In
+/// that case, this function adds part of the row's id to its name. Tokens link to the row by id, so
+/// they keep working. Other rows are returned unchanged.
 fn with_free_name(
     context: ServerContext<'_>,
     row: &CopiedRow,
@@ -504,11 +511,12 @@ pub fn check_entries(
 /// Returns the commands to apply in this datacenter to resolve the replication conflicts of the
 /// rows in `chosen`. `keep` says which datacenter's version wins.
 ///
-/// If our version wins, the caller must first write it to the other datacenter, using the commands
-/// from `for_source`. Most conflict records then need no command, because replication clears them
-/// when it finds that both datacenters have the same rows. The exception is a record of kind
-/// `Replaced`, which saves a local row that replication has overwritten. The returned commands
-/// delete those records.
+/// If the other datacenter's version wins, the commands overwrite our rows with it. If ours wins,
+/// the caller must first write it to the other datacenter, using the commands from `for_source`.
+/// Replication then finds that the rows match, and clears the conflicts.
+///
+/// A conflict of kind `Replaced` is different, because it only keeps a backup of a row that
+/// replication has already overwritten. The commands delete that backup, whichever version wins.
 pub fn for_copy(
     context: ServerContext<'_>,
     scope: &CopyScope,

@@ -17,17 +17,16 @@ use tribune_state::replication::{Claim, CopyScope, Lineage, RowId};
 
 use crate::ServerContext;
 
-/// The maximum number of hashes in a datacenter's announcement that it is the new primary.
-///
-/// The datacenter hashes the secrets of its privileged ACL tokens, one hash per token. A receiver
-/// trusts the announcement if one of the hashes matches a secret that the receiver knows.
+/// A datacenter that announces itself as the new primary proves its authority with hashes of the
+/// secrets of its privileged ACL tokens. This is the maximum number of hashes, which keeps the
+/// announcement small. A receiver needs only one matching hash, so the tokens that are least likely
+/// to match are left out.
 const PROOFS_MAX: usize = 256;
 /// The maximum number of recently deleted tokens that a `FederationStatus` lists.
 ///
-/// A secondary uses the list to find out whether the primary has deleted its replication token. If
-/// the deletion is too old to be listed, the secondary checks the primary's write history
-/// (`lineage`) instead. If that history includes the token's creation, but the primary does not
-/// accept the token, the primary must have deleted it.
+/// When the primary rejects a secondary's replication token, the secondary uses this list to tell
+/// whether the token was revoked on purpose or was lost in a restore. In the first case, it deletes
+/// its own copy of the token.
 const REVOKED_MAX: usize = 64;
 
 /// What a datacenter reports about itself to the others: which datacenter it regards as the
@@ -65,8 +64,8 @@ pub struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoStatus {
     Unanswered,
-    /// Some servers in that datacenter run an older version of Tribune, which cannot report this
-    /// status.
+    /// The datacenter that we asked has servers with an older version of Tribune, which does not
+    /// support `FederationStatus`.
     EarlierVersion,
 }
 
@@ -81,8 +80,10 @@ impl FederationStatus {
         }
 
         let mut scopes: Vec<_> = context.owned_scopes().collect();
-        // Configuration entries can be written while the mesh is off, but are not replicated then.
-        // List them anyway, so that a datacenter without them is not promoted to primary unnoticed.
+        // `scopes` tells other datacenters which kinds of data a new primary must have. So far, it
+        // includes configuration entries only if the mesh is on. But the primary can store entries
+        // while the mesh is off, and they are not replicated then. Add them to `scopes` in that
+        // case too, so that a datacenter which lacks them is not promoted by mistake.
         if context.is_primary() && context.view.entries().count() > 0 {
             scopes.push(CopyScope::Entries);
         }
@@ -110,8 +111,9 @@ impl FederationStatus {
         self.revoked.contains(&digest(token))
     }
 
-    /// Returns true if the datacenter that sent this status has write history in common with our
-    /// own datacenter. That means that the two belong to the same federation.
+    /// Returns true if the datacenter that sent this status belongs to the same federation as ours.
+    /// That is the case if one of the two has replicated writes from the other, or both have from
+    /// the same third cluster.
     pub fn is_related_to(&self, context: ServerContext<'_>) -> bool {
         self.lineage.is_related_to(&lineage(context))
     }
@@ -147,18 +149,18 @@ pub(crate) fn related_peers<'a>(
 }
 
 /// When a datacenter is promoted to primary, it announces this in a `Claim`, which other
-/// datacenters pass on. Returns the newest claim from `peers` that we should accept. A claim is
-/// ignored if we already know it, or if the promotion has nothing to do with our current primary
-/// (see `supersedes`).
+/// datacenters pass on. Returns the newest claim from `peers` that we should accept. `supersedes`
+/// filters out the claims that are outdated or that concern another federation.
 ///
-/// A claim could be forged. It is trusted if our current primary has reported it. Otherwise, it
-/// must contain a hash which shows that its author knows the secret of a privileged ACL token.
+/// A claim could be forged. We trust one that our current primary has reported. Any other claim
+/// must contain a hash of the secret of our replication token, or of a token with `acl:write`.
 pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, status)| {
         let claim = status.claim.as_ref()?;
-        // `claim` is the last promotion that this peer knows of, and `status.primary` is its
-        // current primary. If they disagree, a later change of `primary_datacenter` has made the
-        // promotion obsolete.
+        // `claim` announces the last promotion of a datacenter to primary that this peer knows of.
+        // Ignore it if the peer itself regards a different datacenter as the primary
+        // (`status.primary`). An operator has then moved the primary again, by editing
+        // `primary_datacenter`.
         if claim.primary != status.primary || !supersedes(context, claim) {
             return None;
         }
@@ -168,8 +170,11 @@ pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<
     claims.max_by_key(|claim| rank(claim))
 }
 
-/// Returns true if we should accept `claim`, the announcement of a new primary datacenter. The
-/// announcement must be newer than the last one that we accepted, and one of these must hold:
+/// Returns true if we should accept `claim`, the announcement of a new primary datacenter. It must
+/// be newer than the last announcement that we accepted.
+///
+/// It must also concern our own federation, since the WAN pool may contain unrelated clusters. Any
+/// one of these shows that it does:
 ///
 /// - The new primary is the datacenter that we already regard as the primary.
 /// - The announcement lists our current primary among the former primaries.
@@ -179,15 +184,17 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     if accepted.is_some_and(|accepted| rank(claim) <= rank(accepted)) {
         return false;
     }
-    // `former` lists the datacenters that were the primary before `claim.primary`.
+    // `claim` announces a new primary, and `claim.former` lists the primaries that it replaces. If
+    // the announcement names our current primary in either role, it concerns our federation, so
+    // accept it.
     if claim.primary == context.primary() || claim.former.contains(context.primary()) {
         return true;
     }
-    // Suppose that datacenters B and C were both promoted to replace the primary A, unaware of each
-    // other. We have accepted B as the primary, and `claim` announces C. `claim` lists A as a
-    // former primary, but not B. Accept it anyway, so that all datacenters agree on one primary.
-    // The check at the top of this function has already shown that C's announcement takes
-    // precedence over B's.
+    // Normally, we accept the announcement of a new primary only if it mentions our current
+    // primary. But suppose that B and C were both promoted to replace the primary A, unaware of
+    // each other. We have accepted B, and `claim` announces C, so it mentions A but not B. Accept
+    // it anyway, so that all datacenters agree on one primary. The check at the top of this
+    // function has already shown that C's announcement takes precedence over B's.
     accepted.is_some_and(|accepted| {
         let replaces_same_primary = !accepted.former.is_disjoint(&claim.former);
         accepted.primary == context.primary() && replaces_same_primary
@@ -201,9 +208,10 @@ pub(crate) fn rank(claim: &Claim) -> (u64, &str) {
     (claim.term, &claim.primary)
 }
 
-/// Returns true if `claim`, the announcement of a new primary, proves that its author knows our
-/// replication token or a token with `acl:write`. If ACLs are disabled, every announcement is
-/// accepted.
+/// Returns true if `claim`, the announcement of a new primary, comes from a datacenter that knows
+/// the secret of a privileged ACL token. The announcement contains hashes of secrets. We look among
+/// them for the hash of our replication token, or of any token with `acl:write` that we have
+/// stored. If ACLs are disabled, every announcement is accepted.
 fn proves_a_secret(context: ServerContext<'_>, claim: &Claim) -> bool {
     if !context.settings.has_acl || has_proof(claim, context.settings.replication_token.expose()) {
         return true;
@@ -240,10 +248,10 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     former.insert(context.primary().to_owned());
     former.remove(context.name());
 
-    // We are building the `Claim` that announces this datacenter as the new primary. It includes
-    // the id of our replication token, so that a datacenter with no replication token configured
-    // can use ours to replicate from us. If we have none configured either, `context.token()`
-    // returns the token from the claim of the previous promotion.
+    // The announcement that this datacenter is the new primary includes the accessor id of our
+    // replication token. The old primary usually has no replication token configured, but needs one
+    // to replicate from us. It stores all global tokens, so it can look up the secret of ours by
+    // that id.
     let replication_token = context.view.acl().token(&context.token().expose().into());
     let mut claim = Claim {
         term: last_term.saturating_add(1),
@@ -273,7 +281,9 @@ fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
                 && allows(context, row, Resource::Acl.read(""))
         })
         .collect();
-    // `false` sorts first, so tokens with a grant for replication come before the others.
+    // Only a limited number of tokens can be hashed into the announcement. Prefer those with the
+    // templated policy `tribune/replication`, since other datacenters most likely replicate with
+    // one of them. The key is negated because `false` sorts first.
     candidates.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
     let own_token = context.token();
     let candidate_secrets = candidates.into_iter().map(secret_of);

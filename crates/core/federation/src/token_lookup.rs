@@ -71,10 +71,13 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         return Lookup::Done;
     }
 
-    // Before storing the token, we must know how far our ACL replication (`cursor`) has got
-    // compared with the primary's answer. Positions in the primary's log can be compared only if
-    // they have the same `epoch`, which changes with each election or restore. If the epochs
-    // differ, wait for replication to catch up.
+    // We have fetched an unknown token from the primary. Whether we can store it depends on how far
+    // our ACL replication (`cursor`) has got. If replication is behind, we may lack the token's
+    // policies. If it is ahead, it may have seen the token's deletion.
+    //
+    // Positions in the primary's log can be compared only if they have the same `epoch`, which
+    // changes with each election or restore. If the epochs differ, wait for replication to catch
+    // up.
     let answered_at = answer.head.position;
     let Some(cursor) = stream
         .cursor
@@ -90,9 +93,9 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     }
 
     // A client has presented a token that we do not have, so we fetched it from the primary
-    // datacenter. Replication has already processed the primary's last write to that token. If this
-    // datacenter replicates all tokens, replication must have skipped or deleted this one on
-    // purpose, so do not store the fetched token.
+    // datacenter. The check above has shown that replication is not simply late in delivering the
+    // token. So if this datacenter replicates all tokens, replication must have removed this one,
+    // for example because it was revoked. Do not bring it back.
     let replicates_all_tokens = !stream.settings.lacks_tokens;
     if replicates_all_tokens || is_id_in_use(context, &id) {
         return Lookup::Done;
@@ -114,9 +117,12 @@ fn is_id_in_use(context: ServerContext<'_>, id: &RowId) -> bool {
     context.view.acl().get(*kind, id).is_some()
 }
 
-/// Decides what to do with a token that was fetched from a primary that runs an *earlier* version
-/// of Tribune. The token is not stored until all its policies and roles have been replicated,
-/// because a missing one may deny something.
+/// Decides what to do with an unknown token that we have fetched from a primary which runs an older
+/// version of Tribune.
+///
+/// The token must not be stored before its policies and roles, because a missing one may deny
+/// something. An older primary does not report when the token was written, so we cannot tell from
+/// our replication progress whether they have arrived. This function looks up each of them instead.
 pub fn earlier_step(context: ServerContext<'_>, token: &AclRow) -> Lookup {
     let tables = context.view.acl();
     let is_missing_link =

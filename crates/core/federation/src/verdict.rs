@@ -25,17 +25,22 @@ use tribune_state::replication::{
 /// whether its writes may overwrite our rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceRelation {
-    /// The normal case: the datacenter that we replicate from shares a history of writes with us.
-    /// So its new writes are assumed to be newer than our rows, and may overwrite them. This
-    /// variant is also used for the very first replication, and when that datacenter already has
-    /// all our rows.
+    /// The normal case: we have no reason to suspect that the datacenter we replicate from has lost
+    /// data or is the wrong cluster. Its new writes may therefore overwrite our rows. We assume
+    /// this in three situations:
+    ///
+    /// - Both datacenters have received writes from a common cluster.
+    /// - We are replicating for the first time.
+    /// - The other datacenter already has all our rows.
     Related,
     /// The datacenter that we replicate from is the same cluster from which our rows came. However,
     /// the rows were replicated by an older version of Tribune, which kept no write history. So we
     /// cannot tell which datacenter's version of a row is newer.
     Unrecorded,
-    /// The datacenter that this one replicates from was restored from an unrelated backup. Only its
-    /// writes since that restore are known to be new. The `Era` identifies that part of its log.
+    /// The datacenter that we replicate from was restored from a snapshot that has no writes in
+    /// common with our data. The rows from that snapshot may be older than ours, so only writes
+    /// made after the restore may overwrite our rows. The `Era` identifies the part of its log that
+    /// follows the restore.
     RestoredFromElsewhere(Era),
     /// The datacenter that this one replicates from has lost its data, or is a different cluster
     /// than before.
@@ -72,8 +77,10 @@ pub(crate) enum Verdict {
     /// Accept the other datacenter's state of the row: overwrite the local row, or delete it. No
     /// conflict is reported.
     Follow,
-    /// Make the local row match the source datacenter, although that may undo a write. The
-    /// discarded local version is recorded as a conflict, for an operator to review.
+    /// Make the local row match the datacenter that we replicate from, but save the discarded local
+    /// version for an operator to review. This is used when the local version may contain an edit
+    /// worth keeping, yet has to give way, for example because the remote change may revoke a
+    /// permission.
     Overrule,
     /// Leave the local row as it is, and record the difference as a conflict for an operator to
     /// resolve.
@@ -87,9 +94,11 @@ pub(crate) enum Verdict {
 /// datacenter. It is the same for every row in the reply.
 pub(crate) struct Comparison<'a> {
     pub relation: SourceRelation,
-    /// This datacenter's replication records, such as the tokens and intentions it has deleted.
+    /// This datacenter's bookkeeping for replication. The comparison uses it to look up the tokens
+    /// and intentions that were deleted here, so that replication does not bring them back.
     pub copies: &'a CopyTables,
-    /// The writes that this datacenter has made or replicated.
+    /// A version vector of all writes that the local datacenter has seen, whether it made them
+    /// itself or received them from another datacenter. "Copy" refers to the local datacenter.
     pub seen_by_copy: Lineage,
     /// The writes that the source datacenter has made or replicated.
     pub seen_by_source: &'a Lineage,
@@ -127,8 +136,9 @@ impl Comparison<'_> {
         !self.seen_by_copy.knows(id, source_row.version.changed)
     }
 
-    /// Returns true if the local row is known to have been replicated from the current source
-    /// datacenter. The source's change can then be applied without comparing versions.
+    /// Returns true if we can simply take the row from the datacenter that we replicate from,
+    /// without checking whether that would undo a local edit. This is the usual case: our row was
+    /// in sync, and only the other datacenter has changed it.
     fn is_ordinary_change(&self, pair: &RowPair<'_>) -> bool {
         if pair.open_conflict.is_some() {
             return false;
@@ -161,10 +171,11 @@ impl Comparison<'_> {
     /// with `source_row`, for example in an edit. `source_row` is then the successor of our row, so
     /// we can safely overwrite ours.
     fn supersedes_copy(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // We may safely overwrite our row if the other datacenter has had the same content before.
-        // Equal versions normally prove that, but not for ACL tokens. Two tokens with the same
-        // version can have different permissions if one of them was restored from a snapshot. So
-        // return false for a token whose version equals ours.
+        // We may overwrite our row if the other datacenter once had the same content and then
+        // replaced it. Tokens need an extra check, because a snapshot restore can add permissions
+        // to a token without changing its version number. If both tokens have the same version
+        // number, the other datacenter's is not a later edit of ours, even though the contents
+        // differ.
         let is_token = matches!(pair.id, RowId::Acl(AclKind::Token, _));
         let has_same_version = pair
             .copy
@@ -175,12 +186,12 @@ impl Comparison<'_> {
         self.source_has_seen_version(pair) && !is_other_branch(pair.copy, source_row)
     }
 
-    /// Returns true if `write`, from the datacenter that we replicate from, can be assumed to be
-    /// newer than our rows, and may thus replace them.
+    /// Returns true if `write`, which comes from the datacenter that we replicate from, can be
+    /// assumed to be newer than our rows, and may thus replace them.
     ///
-    /// This is normally true. It is false if that datacenter has no write history in common with
-    /// us, for example because it was wiped and set up again. If it was restored from a snapshot
-    /// that shares no history with us, this is true only for the writes made after the restore.
+    /// This is normally true. It is false if an unrelated cluster has taken that datacenter's
+    /// place. It is also false if the write only got there when an unrelated snapshot was restored,
+    /// because the snapshot may be of any age.
     fn trusts(&self, write: EpochIndex) -> bool {
         match self.relation {
             SourceRelation::Related | SourceRelation::Unrecorded => true,
@@ -198,32 +209,32 @@ impl Comparison<'_> {
         } else if self.is_new(pair.id, theirs) {
             Verdict::Follow
         } else {
-            // The other datacenter has received our version of the row. Yet the version that it
-            // holds is not a new edit, but one that we have received before. So it had both
-            // versions, and decided against ours. Accept its version, and save ours in a conflict
-            // record for the operator.
+            // The other datacenter knows our version of the row, but has not written anything
+            // newer. It holds an old version that we already knew. Since it has seen both versions
+            // and kept that one, it must have rejected ours. Accept its version, and save ours in a
+            // conflict record for the operator.
             Verdict::Overrule
         };
-        // `theirs` may be a `service-intentions` configuration entry, which holds a list of
-        // intentions. Before storing it, we normally remove the intentions that were deleted in
-        // this datacenter, so that they do not come back.
+        // `theirs` may be a `service-intentions` entry that still contains intentions which were
+        // deleted in this datacenter. Normally we remove those, so that they do not come back.
         //
-        // The exception is an entry that was written without knowledge of our version, and that
-        // arrives in an incremental update rather than in a full comparison of all data. We get
-        // here with such an entry only if we have already reported a conflict for it to the
-        // operator. We assume that the operator wrote the entry to resolve the conflict, so we let
-        // it bring back intentions.
+        // The exception is an entry that was edited in the other datacenter after we reported a
+        // conflict for it. We assume that the operator made the edit to resolve the conflict, so it
+        // may bring back intentions. We recognize this case by an incremental update that does not
+        // build on our version. Incremental updates reach this function only for rows with a
+        // reported conflict.
         let applies_local_deletions = is_later || !self.is_incremental;
         self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
     }
 
     /// Adjusts `verdict` so that replication does not bring back a deleted `allow` intention.
+    /// Bringing back a `deny` intention cannot grant access, so those are left alone.
     ///
-    /// `verdict` says whether our `service-intentions` entry or the other datacenter's wins. That
-    /// decision is made for the entry as a whole, so the winning entry may still contain an
-    /// intention that one datacenter has deleted. This function removes the `allow` intentions that
-    /// the other datacenter has deleted. If `applies_local_deletions` is true, it also removes
-    /// those that we have deleted.
+    /// `verdict` says whether our `service-intentions` entry or the other datacenter's wins as a
+    /// whole. The winning entry may still contain an intention that one of the two has deleted, so
+    /// this function removes it. Pass false for `applies_local_deletions` to apply only the other
+    /// datacenter's deletions. That is meant for an entry which an operator has written to resolve
+    /// a conflict.
     fn adjust_for_deletions_on_both_sides(
         &self,
         pair: &RowPair<'_>,
@@ -248,10 +259,11 @@ impl Comparison<'_> {
                     &intention_id(source_entry, caller, peer),
                 )
         };
-        // Remove from `chosen_entry` the `allow` intentions that the other datacenter has deleted,
-        // and then those that we have deleted. A datacenter may have deleted an intention and later
-        // created it again. So an intention is not removed if the datacenter that deleted it has it
-        // in its current entry (`source_entry` for the other datacenter, `copy_entry` for us).
+        // `chosen_entry` is the version of the `service-intentions` entry that has won the
+        // comparison. Remove from it the intentions that either datacenter has deleted. A `deny`
+        // intention is never removed, because that could grant access. Nor is an intention that the
+        // deleting datacenter has since created again. To detect that, each step is given that
+        // datacenter's current entry.
         let remaining = chosen_entry
             .and_then(|entry| self.without_source_deletions(entry, Some(source_entry)))
             .and_then(|entry| merge::without_deleted(&entry, copy_entry, &was_deleted_here));
@@ -283,13 +295,13 @@ impl Comparison<'_> {
         }
 
         // Both datacenters may have changed this `service-intentions` entry, so merge it intention
-        // by intention. Normally, we take only those of the other datacenter's intentions that
-        // allow less traffic than ours.
+        // by intention. We cannot tell which side is right, so we play safe. We take one of the
+        // other datacenter's intentions only if it allows less traffic than ours.
         //
-        // If we have already reported a conflict for the entry to the operator, we assume that
-        // later edits in the other datacenter are meant to resolve it, and take them all. This
-        // requires `is_trusted`, which is false if, for example, the other datacenter is an
-        // unrelated cluster.
+        // Once we have reported a conflict for the entry, an operator can resolve it by editing the
+        // entry in the other datacenter. So from then on, we apply all edits made there. That
+        // requires `is_trusted`, which means that the edit does not come from an unrelated cluster
+        // or snapshot.
         if let Some(source_entry) = intentions_entry(Some(source_row)) {
             let versions = Versions {
                 copy: intentions_entry(pair.copy),
@@ -304,9 +316,9 @@ impl Comparison<'_> {
             return Verdict::Merge(merged);
         }
 
-        // The other datacenter's row conflicts with our state, and this kind of row cannot be
-        // merged, so one side must win. Our side wins if we cannot assume that the other
-        // datacenter's write is newer, for example because that datacenter is an unrelated cluster.
+        // The other datacenter's row conflicts with ours, and this kind of row cannot be merged, so
+        // one side must win. `is_trusted` is false if the other row comes from an unrelated cluster
+        // or snapshot. Such a row may be of any age, so ours wins.
         if !is_trusted {
             return Verdict::Keep;
         }
@@ -335,18 +347,17 @@ impl Comparison<'_> {
         }
 
         // The other datacenter reports that it has deleted a row that we still have. Check whether
-        // our version vector, the record of the writes that we have seen, already includes the
-        // deletion.
-        //
-        // Even if it does, we may still have to delete the row. A third datacenter may have
-        // received the deletion and kept the row anyway. If we then replicated from that
-        // datacenter, we got both its row and its version vector.
+        // we are hearing of that deletion for the first time. If not, the row has outlived the
+        // deletion because some datacenter decided to keep it. The code below is then more careful
+        // about discarding the row.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
-            // The ids of ACL rows are unique, so the other datacenter has deleted the same object
-            // that we have. Always delete it here too. If we knew of the deletion before and still
-            // have the row, some datacenter chose to keep or rewrite the row. In that case, also
-            // save our row in a conflict record (`Overrule`), so that the operator can review it.
+            // The other datacenter has deleted an ACL row that we have. Always delete it here too,
+            // because the deletion may be meant to revoke access.
+            //
+            // We may have known of the deletion already, for example if we got the row from a third
+            // datacenter that kept it despite the deletion. In that case, also save our row for the
+            // operator to review (`Overrule`).
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -373,10 +384,9 @@ impl Comparison<'_> {
             // The other datacenter once had our version of the row, and does not have the row any
             // more. So delete the row here too.
             //
-            // If we have an unresolved conflict for the row, also save our row for the operator to
-            // review (`Overrule`). This happens when two secondaries had the same conflicting row,
-            // and one of them dropped the row and was then promoted to primary. Nobody has decided
-            // to drop the row in this datacenter, so it must not vanish silently.
+            // If we have reported a conflict for the row, an operator has yet to decide whether to
+            // keep it in this datacenter. The row must not vanish before that decision, so also
+            // save it for the operator to review (`Overrule`).
             return if pair.open_conflict.is_some() {
                 Verdict::Overrule
             } else {
@@ -402,8 +412,9 @@ impl Comparison<'_> {
         Verdict::Keep
     }
 
-    /// Decides what to keep of a local row that the source datacenter has deleted without having
-    /// seen the latest local change.
+    /// Decides what to do with a row that was edited in this datacenter, while the datacenter that
+    /// we replicate from deleted it. Most rows are either kept or deleted as a whole. For a
+    /// `service-intentions` entry, the decision is made for each intention.
     fn for_conflicting_deletion(&self, pair: &RowPair<'_>) -> Verdict {
         // The other datacenter has deleted this row, but our version has changes that it never
         // received. If a conflict was already reported for the row, assume that the operator
@@ -471,12 +482,12 @@ impl Comparison<'_> {
         }
     }
 
-    /// We have a `service-intentions` entry that the datacenter that we replicate from lacks.
-    /// `verdict` says whether we keep all of our entry, keep part of it, or delete it.
+    /// We have a `service-intentions` entry that the datacenter we replicate from lacks. `verdict`
+    /// says how much of our entry we keep.
     ///
-    /// The other datacenter may have had the entry before, and it reports which individual
-    /// intentions it has deleted. This function removes those of them that are `allow` intentions
-    /// from whatever we keep, and returns the adjusted verdict.
+    /// The other datacenter may once have had the entry, and it reports which intentions it has
+    /// deleted. This function removes those intentions from what we keep, and returns the adjusted
+    /// verdict. It never removes a `deny` intention, because that could grant access.
     fn adjust_for_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
@@ -491,8 +502,9 @@ impl Comparison<'_> {
         }
     }
 
-    /// Returns `entry` without the `allow` intentions that were deleted in the datacenter that this
-    /// one replicates from. An intention stays if that datacenter has written it again.
+    /// Returns `entry` without the intentions that were deleted in the datacenter that we replicate
+    /// from. A `deny` intention stays, because removing it could grant access. An intention also
+    /// stays if that datacenter has created it again.
     fn without_source_deletions(
         &self,
         entry: &EntryRow,

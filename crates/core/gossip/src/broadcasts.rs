@@ -83,15 +83,16 @@ impl Broadcasts {
         }
     }
 
-    /// Queues a message that is not about liveness. If too many such messages are queued, the one
-    /// with the lowest priority is dropped first.
+    /// Queues a message other than alive, suspect or dead, such as a user event. If the queue
+    /// already holds `OTHERS_MAX` such messages, the one that would be sent last is dropped to make
+    /// room.
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
         let other_count = self.queue.len() - self.subjects.len();
         if other_count >= OTHERS_MAX {
-            // The queue has too many messages that are not about liveness, so drop the one with the
-            // lowest priority. The queue is sorted by topic: `Liveness` comes first, then the
-            // messages that we may drop, and `OldLiveness` last. So the message to drop is the last
-            // one before `OldLiveness`.
+            // Make room by dropping the join, leave, event or query message that would be sent
+            // last. The queue is sorted in sending order, but its very last messages have the topic
+            // `OldLiveness`. Those are low-priority alive messages, which do not count towards this
+            // limit, so search before them.
             let lowest_priority = self
                 .queue
                 .last_where(|position| position.topic < Topic::OldLiveness);

@@ -98,7 +98,8 @@ pub struct Timing {
     pub reconnect_timeout: Duration,
     /// How long a member that has left stays in the member list.
     pub tombstone_timeout: Duration,
-    /// The longest time that a leaving node waits for each of its two leave messages to be sent.
+    /// A leaving node first broadcasts that it intends to leave, and then that it has left. This is
+    /// the longest time that it waits for each of the two broadcasts to be sent.
     pub leave_timeout: Duration,
     /// How long a node keeps answering probes after it has sent its leave messages, so that nodes
     /// which have not received them yet do not consider it failed.

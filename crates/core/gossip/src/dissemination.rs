@@ -68,8 +68,10 @@ pub(crate) fn spread(state: &mut State, message: &Message<'_>) -> Option<Broadca
     spread_as(state, Topic::Liveness, message)
 }
 
-/// Queues an alive, suspect or dead message under `topic`, which is either [`Topic::Liveness`] or
-/// [`Topic::OldLiveness`]. Returns `None` for any other message.
+/// Queues an alive, suspect or dead message for broadcast. Returns `None` for any other message.
+///
+/// `topic` sets the priority. Pass [`Topic::Liveness`] for news, and [`Topic::OldLiveness`] for a
+/// message that most nodes have probably received already.
 pub(crate) fn spread_as(
     state: &mut State,
     topic: Topic,
@@ -109,21 +111,20 @@ pub(crate) fn schedule(state: &mut State) {
 /// Runs one round of gossip: sends the queued broadcasts to the next few nodes.
 pub(crate) fn on_due(state: &mut State) {
     state.gossip_after = state.now + state.timing.gossip_interval;
-    // Failed nodes also receive gossip until they are forgotten, in case they are still running.
-    // `NodeState::Left` means that the node itself has announced its end.
+    // Send no gossip to a node that has itself announced that it has left. A node that has merely
+    // failed still gets gossip, because it may in fact be running.
     let is_wanted = |node: &Node| node.state != NodeState::Left;
     for (name, address) in state
         .nodes
         .next_for_gossip(state.timing.gossip_nodes, is_wanted)
     {
-        // A node can be listed as left even though the node itself never said that it had stopped.
-        // An operator may have forced it to leave, or it may have gone silent halfway through
-        // leaving.
+        // The member list may show this node as left although the node never announced that, for
+        // example after an operator ran `force-leave`. It has probably stopped. Each user event is
+        // sent only a few times, so do not waste one of those on it. Do send it the messages about
+        // membership, so that it can refute its removal if it is still running.
         //
-        // Such a node has probably stopped, so do not send it events. Each event is sent only a few
-        // times, and one of those sends would be wasted. But do send it the messages that say which
-        // members are alive, dead, joining or leaving. If the node is still running, it can then
-        // refute its removal.
+        // `last_topic` is the least important kind of message to send. Every kind up to
+        // `Topic::Intent` is about membership.
         let last_topic = if state.members.has_left(&name) {
             Topic::Intent
         } else {

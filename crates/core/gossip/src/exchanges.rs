@@ -68,8 +68,9 @@ pub(crate) fn on_push_pull_due(state: &mut State) {
     }
 }
 
-/// Returns true if this node has never received another node's state, and has no exchange in
-/// progress other than checks for name conflicts.
+/// Returns true if this node still has to learn who is in the pool, and is not already asking
+/// another node for its member list. A TCP connection that only checks for a duplicate node name
+/// does not count as asking.
 pub(crate) fn needs_pool(state: &State) -> bool {
     if state.exchanges.has_joined {
         return false;
@@ -275,9 +276,9 @@ pub(crate) fn on_request(state: &mut State, from: SocketAddr, request: &[u8]) ->
         Ok(reply) => reply?,
         Err(error) => {
             state.notice(Notice::Refused { from, error });
-            // The sender gets an error message only if its encryption does not match this node's.
-            // After any other error, such as a request meant for another pool, the connection is
-            // closed without a reply.
+            // If the sender's encryption settings do not match ours, send a reply, so that the
+            // sender notices the mismatch too. Other invalid requests, such as one that is meant
+            // for another pool, get no reply.
             let is_key_mismatch = matches!(
                 error,
                 WireError::NoKey | WireError::NotEncrypted | WireError::OtherKey
@@ -325,9 +326,9 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
     let reply = encode_own_state(state, request.is_join);
     merge(state, request, Topic::Liveness)?;
     // Another node has sent us its member list. We count as having joined the pool only if that
-    // list has more nodes than just the sender. If it has only the sender, we have learned nothing
-    // about the pool. We then ask the sender for its member list again later, when its first UDP
-    // packet arrives.
+    // list has more nodes than just the sender. A sender that knows nobody else has probably just
+    // started, and may be joining other nodes at this moment. As long as we have not joined, any
+    // UDP packet from it makes us ask for its member list again.
     if request.nodes.len() > 1 && partner_of(state, request).is_some() {
         mark_joined(state);
     }
@@ -396,7 +397,8 @@ fn is_present(reported: Liveness) -> bool {
     matches!(reported, Liveness::Alive | Liveness::Suspect)
 }
 
-/// Why a node of another pool may not join this one.
+/// A join merges the member lists of two nodes. This error says why it was refused: a node in the
+/// other list conflicts with a node that we already know.
 #[derive(Debug, thiserror::Error)]
 enum JoinConflict {
     #[error("{name} has {tag}={value}, and {own_name} has {own_value}")]
@@ -496,7 +498,8 @@ fn check_unique_names(
     Ok(())
 }
 
-/// Checks that no new node has the same value for `tag` as a known node.
+/// Checks that none of the nodes that a join would add has the same value for `tag` as a node that
+/// we already know. This is for tags that identify a node, such as its node id.
 fn check_unique_tag(
     tag: &'static str,
     known_nodes: &[(&NodeName, &Tags)],
@@ -520,12 +523,12 @@ fn check_unique_tag(
     Ok(())
 }
 
-/// Handles a push/pull reply in which this node's name is listed with a different address, for
-/// example because this node had that address before a restart.
+/// Handles a push/pull reply that lists our own name with an address that is not ours. That may be
+/// our address from before a restart, or belong to a different node with the same name.
 ///
-/// This node announces itself with a higher incarnation than the listed one. The other members
-/// accept our address once they see that the node at the listed address has failed. While that node
-/// is still alive, its address is reported with `Effect::NameHolder`.
+/// We announce ourselves with a higher incarnation than the listed one. The other members accept
+/// our address once they see that nothing answers at the listed address. Until then they ignore us,
+/// so we warn the caller of the pool with `Effect::NameHolder`.
 fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
     let own_entry = reply
         .nodes
@@ -554,8 +557,9 @@ fn partner_of(state: &State, sent: &PushPull<'_>) -> Option<NodeName> {
     if lists_only_this_node {
         return None;
     }
-    // Tribune lists the sender first. Other programs need not, so for them this may be the name of
-    // another member of the sender's pool.
+    // Tribune puts the sender first in the member list of a push/pull message. Consul need not, so
+    // we may get the name of another member instead. The name is used only to report which nodes a
+    // join has reached.
     sent.nodes.first().map(|entry| entry.node.node.into())
 }
 
@@ -581,7 +585,9 @@ fn merge(state: &mut State, other: &PushPull<'_>, priority: Topic) -> Result<(),
         };
         match reported {
             Liveness::Alive => liveness::on_alive(state, node, priority),
-            // A node that has left counts as having declared itself dead.
+            // In memberlist's protocol, a node leaves by sending a dead message about itself. Act
+            // as if we had received that message, so that the node is marked as left rather than
+            // failed.
             Liveness::Left => liveness::on_dead(state, &accusation(node.node)),
             // The sender considers the listed node suspect or dead, but that node may still be
             // reachable from here. So it is only suspected, which gives it a chance to refute the
@@ -626,14 +632,15 @@ pub(crate) fn first_push_pull(state: &mut State) -> Duration {
 /// The delay between a join and the next push/pull exchange. It is short, because when many nodes
 /// join at once, one of them may miss the broadcast about another.
 const COMPARE_AFTER_JOIN: Duration = Duration::from_secs(2);
-/// The maximum number of addresses that one join contacts. A single answer is enough, and each
-/// exchange needs memory for the whole state.
+/// The maximum number of addresses that one join contacts. They are all contacted at once, and each
+/// sends back a whole member list, so this limits the memory that a join needs.
 const JOIN_ADDRESSES_MAX: usize = 64;
 /// The maximum size of the node list in a push/pull message. Together with the serf state, which
 /// takes at most 5 MiB, it stays below the message limit of 20 MiB.
 const NODES_BYTES_MAX: usize = 14 << 20;
 /// The size of an encoded node, not counting its name and its tags.
 const NODE_BYTES: usize = 90;
-/// The maximum number of name conflicts that are checked at once. Each check holds a connection
-/// open, and its only result is a warning.
+/// When two addresses claim the same node name, we ping both over TCP to see whether two nodes are
+/// really running. This is the maximum number of such checks at a time. It is low because each
+/// check holds a connection open, and can at most lead to a warning.
 const CONFLICT_CHECKS_MAX: usize = 4;

@@ -61,9 +61,10 @@ pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
 
 fn is_safe_to_forward(keyring: &Keyring, action: KeyAction) -> bool {
     if keyring.keys.is_empty() {
-        // Gossip is not encrypted, so an outsider may have forged this request about encryption
-        // keys. Forward only a request to list the keys, because it contains no key. It stays
-        // unencrypted, so other members will not mistake it for an authenticated request.
+        // This node has no gossip key, so an outsider may have forged this keyring request. Decide
+        // whether to gossip it on to other members. A request to list the keys is passed on, so
+        // that every member can answer it. That is safe, because it changes nothing and contains no
+        // key. All other keyring requests stop here.
         return action == KeyAction::List;
     }
     keyring.is_strict()

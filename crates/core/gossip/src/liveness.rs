@@ -75,7 +75,8 @@ fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
     }
     let is_outdated = is_later(own_description.incarnation, alive.incarnation);
     let needs_refutation = *alive != own_description && !is_outdated;
-    // The message has this node's address, so no other node holds its name.
+    // This alive message lists our name with our own address. So the pool does not attribute our
+    // name to a different node, and any name conflict that we have recorded is over.
     state.set_name_holder(None);
     if needs_refutation {
         refute(state, alive.incarnation);
@@ -200,7 +201,9 @@ fn schedule_suspicion(state: &mut State, name: &str) {
     state.timers.set(Timer::Suspicion(name.into()), at);
 }
 
-/// Counts the live nodes that could still confirm a suspicion, up to the number that it needs.
+/// Counts the live nodes that could still confirm that the node `suspect_name` has failed. Counting
+/// stops at `confirmations_max`, because further confirmations would not shorten the suspicion's
+/// timeout.
 fn count_witnesses(state: &State, suspect_name: &str, suspicion: &Suspicion) -> usize {
     let is_witness = |name: &str, node: &Node| {
         is_alive(node) && suspicion.may_confirm(name) && name != suspect_name
@@ -220,9 +223,9 @@ fn reschedule_suspicions(state: &mut State) {
     if !state.timers.has_suspicion() {
         return;
     }
-    // In a large pool, there is nothing to recompute. The timeout of a suspicion depends on how
-    // many nodes could confirm it, but only up to `suspicion_mult - 2` nodes. If more than
-    // `suspicion_mult` nodes are alive, that maximum is always reached.
+    // The deadline of a suspicion depends on how many live nodes could confirm it. But a suspicion
+    // always needs fewer than `suspicion_mult` confirmations. With more live nodes than that, there
+    // are enough for every suspicion, so no deadline has to be recomputed.
     let small_pool_max = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
     let alive = state.nodes.iter().filter(|(_, node)| is_alive(node));
     // `take` avoids counting all the nodes of a large pool.
@@ -259,7 +262,8 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
     if let Some(suspicion) = &mut node.suspicion
         && suspicion.final_probes < FINAL_PROBES
     {
-        // The suspect may have refuted the suspicion in a broadcast that never arrived here.
+        // Ping the suspect directly a few more times before declaring it dead. It may be alive, and
+        // may have refuted the suspicion in a broadcast that never reached us.
         suspicion.final_probes += 1;
         let sequence = state.probes.next_sequence();
         probes::ping_suspect(state, address, sequence, &accusation);
@@ -272,9 +276,11 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
         .is_some_and(|suspicion| suspicion.has_other_accuser(&from));
     on_dead(state, &accusation);
     if !is_confirmed && state.nodes.get(name).is_some_and(Node::is_gone) {
-        // No other node has confirmed the suspicion, so this node may be the one that is cut off.
-        // The queue holds one message per node, so this suspect message replaces the dead message
-        // that `on_dead` has just queued. That leaves the accused node time to refute it.
+        // We have just marked the node as dead in our own list, because it does not answer us. But
+        // no other node has confirmed the suspicion, so the fault may lie with our own network.
+        // Tell the others only that we suspect the node, which gives it time to refute that. The
+        // queue holds one message per node, so this replaces the dead message that `on_dead` has
+        // just queued.
         spread(state, &Message::Suspect(accusation));
     }
 }
@@ -297,9 +303,10 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     let has_left = accusation.from == accusation.node;
     let is_doubtful = accusation.incarnation != node.incarnation || node.suspicion.is_some();
     if has_left && is_doubtful {
-        // This leave message is doubtful: its incarnation differs from the recorded one, or the
-        // node is already suspected. It may come, possibly late, from another node with the same
-        // name. So the node is only suspected, and can refute that if it is still running.
+        // The message says that the node has left. But it identifies the node only by name, so it
+        // might come from a different node with the same name. We believe it at once only if it has
+        // the incarnation that we know and the node was in good health. Here that is not so. Only
+        // suspect the node, so that it can refute the message if it is still running.
         let from = state.local.name.clone();
         let suspicion = Accusation {
             from: &from,

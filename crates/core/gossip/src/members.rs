@@ -266,7 +266,9 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
         Some(listed) => {
             let was_gone = state.members.gone_at.remove(name).is_some();
             if !was_gone {
-                // A member that is leaving keeps that status.
+                // The member was already listed as running, so this alive message only updates
+                // details such as its tags. Keep its status, or a member that is leaving would be
+                // shown as alive again.
                 member.status = listed.member.status;
                 if listed.member == member {
                     return;
@@ -297,7 +299,9 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
     state.effects.push(Effect::Member(event, member));
 }
 
-/// Lists a member that this node knew before a restart as failed, unless it is already listed.
+/// Adds a member that this node knew before it restarted back to the member list, unless it is
+/// already there. The member gets the status "failed" until we hear from it, which makes this node
+/// try to reconnect to it.
 pub(crate) fn recall(state: &mut State, description: NodeDescription) {
     let name = description.name.clone();
     if !is_name(&name) || state.members.listed.contains_key(&name) {
@@ -575,9 +579,10 @@ pub(crate) fn schedule_reconnect(state: &mut State) {
     state.start_timer(Timer::Reconnect, after);
 }
 
-/// The average number of attempts per reconnect interval that the whole pool makes for each failed
-/// member. With a single attempt, a server that has lost its disk and knows no addresses would not
-/// be contacted at all in about one interval out of three.
+/// How many attempts the whole pool makes, on average, to reconnect to each failed member in one
+/// reconnect interval. Each node decides at random whether to try, so with an average of only one,
+/// many intervals would pass without any attempt. That would delay a restarted node that knows no
+/// addresses and has to wait to be contacted.
 const RECONNECTS_PER_INTERVAL: usize = 4;
 
 /// Picks a failed member to reconnect to, or returns `None` to skip this interval. Each node skips

@@ -33,7 +33,9 @@ pub(crate) struct Nodes {
     next_probe: usize,
     /// The nodes that are probed out of turn, because their liveness is in question.
     urgent: VecDeque<NodeName>,
-    /// True if the previous probe went to a node from the `urgent` queue.
+    /// True if the previous probe was made out of turn, to check a node whose liveness is in
+    /// question. The next probe then follows the regular order, so that such checks cannot crowd
+    /// out the other nodes.
     was_urgent: bool,
     /// The position in `order` of the node that was last considered for gossip.
     gossip_position: usize,

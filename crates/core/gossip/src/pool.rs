@@ -78,8 +78,9 @@ pub enum Input {
     SetTags(Tags),
     /// Replaces the tags of this node, and also sends them directly to every member.
     AnnounceTags(Tags),
-    /// Makes Consul's agents remove this node from their server lists, which they do only when a
-    /// server fails. This node pretends to fail, and rejoins 0.4 s later with the given tags.
+    /// Makes Consul's agents stop using this node as a server, for example during a migration back
+    /// to Consul. They drop a server only when it fails. So this node pretends to fail, and rejoins
+    /// 0.4 s later with the given tags, which must not mark it as a server.
     Reappear(Tags),
     /// Marks the named member as left, because it has stopped permanently. The news is sent
     /// directly to every member, without waiting for gossip.
@@ -124,9 +125,7 @@ impl Pool {
         let first_push_pull = exchanges::first_push_pull(&mut state);
         state.start_timer(Timer::PushPull, first_push_pull);
         state.start_timer(Timer::Reconnect, state.timing.reconnect_interval);
-        // The reap timer removes members that failed or left long ago. `reconnect_interval` is used
-        // only for its first run. After that, `on_reap_due` restarts the timer with
-        // `REAP_INTERVAL`.
+        // Start the timer that removes members which failed or left long ago.
         state.start_timer(Timer::Reap, state.timing.reconnect_interval);
         liveness::announce(&mut state);
         Ok(Pool {
@@ -280,7 +279,8 @@ fn on_timer(state: &mut State, timer: Timer) {
                 .coordinates
                 .retain(|name| state.nodes.get(name).is_some());
         }
-        // `leave::advance` runs after every step, and notices that this timer has expired.
+        // There is nothing to do here. `Pool::step` calls `leave::advance` after handling any
+        // input, and that function notices that this timer has expired.
         Timer::Leave => {}
         Timer::Absence => urgent::continue_absence(state),
     }
@@ -288,8 +288,9 @@ fn on_timer(state: &mut State, timer: Timer) {
 
 fn on_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) {
     match read_packet(state, from, bytes) {
-        // The sender still knows this node from before a restart, so this node asks the sender for
-        // the rest of the pool.
+        // We have received a valid packet, although we have not joined the pool yet. This happens
+        // after we restart, because the other members still know our address. Use the chance to
+        // rejoin, by asking the packet's sender for its member list.
         Ok(()) if exchanges::needs_pool(state) => exchanges::reconnect(state, from),
         Ok(()) => {}
         Err(error) => state.notice(Notice::Refused { from, error }),

@@ -123,10 +123,11 @@ pub(crate) fn on_end(state: &mut State) {
     }
 
     // Each node that was asked to probe the target sends a nack if it gets no answer. A missing
-    // nack suggests that this node is at fault, so raise its Lifeguard awareness score.
+    // nack suggests that our own network is at fault, so raise our Lifeguard awareness score, which
+    // gives later probes more time.
     //
-    // Add 1 in total, and not 1 for each missing nack. Agents built on memberlist send their nacks
-    // too late, so they would inflate the score.
+    // Add 1 in total, rather than 1 for each missing nack. The nacks of Consul's agents arrive only
+    // after our probe has ended, so counting each one would raise the score far too quickly.
     let has_all_nacks = probe.nacks >= probe.nacks_expected;
     // Also raise the score of our own slowness if we asked no other node for a nack. We then have
     // no evidence that the probe failed because of its target, rather than because of our own
@@ -173,8 +174,9 @@ pub(crate) fn on_ack(state: &mut State, sequence: u32, payload: &[u8]) {
     }
 }
 
-/// Records that the target of the current probe has answered over TCP. The probe stays open, so
-/// that an ack over UDP still counts.
+/// Records that the target of the current probe has answered over TCP, so it will not be suspected.
+/// The probe stays open, because a late ack over UDP can still provide a round-trip time for the
+/// network coordinates.
 pub(crate) fn on_stream_ack(state: &mut State, sequence: u32) {
     if let Some(probe) = &mut state.probes.current
         && probe.sequence == sequence

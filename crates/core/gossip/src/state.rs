@@ -180,9 +180,8 @@ pub(crate) struct FeignedFailure {
     /// pretends that for a moment when Consul's agents should stop using it, because they drop a
     /// server only when it fails.
     pub tags: Tags,
-    /// How many more times this node will falsely announce that it is dead, before it announces
-    /// that it is alive again. Consul's agents stop using a server only when the server fails, so a
-    /// server that wants to be rid of them pretends to fail.
+    /// How many more dead messages this node will send about itself before it announces that it is
+    /// alive again. It sends several because UDP packets can be lost.
     pub reports_left: u8,
 }
 
@@ -191,8 +190,9 @@ pub(crate) struct FeignedFailure {
 pub(crate) enum Stage {
     /// This node has not begun to leave.
     Member,
-    /// This node is broadcasting that it intends to leave. The id is `None` if the broadcast was
-    /// never queued.
+    /// This node is broadcasting that it intends to leave. The id is used to check whether the
+    /// broadcast has been sent. It is `None` if the message could not be queued, in which case
+    /// there is nothing to wait for.
     SendingIntent(Option<BroadcastId>),
     /// This node is broadcasting a dead message with itself as both subject and sender. In
     /// memberlist's protocol, that means that the node has left.
@@ -269,7 +269,8 @@ pub(crate) struct Exchanges {
 
 #[derive(Debug)]
 pub(crate) struct Join {
-    /// The number of addresses that have neither answered nor failed yet.
+    /// A join sends a push/pull request to each of the given addresses. This is the number of those
+    /// requests that are still in progress.
     pub waiting: usize,
     pub result: JoinResult,
 }

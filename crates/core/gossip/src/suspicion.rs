@@ -28,8 +28,9 @@ pub(crate) struct Suspicion {
 impl Suspicion {
     /// Starts a suspicion that the node `from` has raised, in a pool of `nodes` nodes.
     pub fn new(now: Duration, from: &str, nodes: usize, timing: &Timing) -> Self {
-        // There is no separate setting for this number, so it follows `suspicion_mult`: a
-        // multiplier of 4 asks for 2 confirmations.
+        // `confirmations_max` is how many other nodes must confirm the suspicion to reduce its
+        // timeout to the minimum. As in memberlist, it is two less than the setting
+        // `suspicion_mult`.
         let confirmations_max =
             usize::try_from(timing.suspicion_mult.saturating_sub(2)).unwrap_or_default();
         let timeout_min =

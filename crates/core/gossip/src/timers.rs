@@ -31,12 +31,12 @@ pub(crate) enum Timer {
     Reconnect,
     /// The members that failed or left long ago are due to be removed.
     Reap,
-    /// While this node is leaving the pool, the wait for the current step of that procedure is
-    /// over.
+    /// A node leaves the pool in stages, such as broadcasting its intent to leave. This timer fires
+    /// when the time limit of the current stage is reached.
     Leave,
     /// Consul's agents stop using a server only when it fails. So a server that wants them to stop
-    /// sends a few dead messages about itself, and then announces that it is alive. This timer
-    /// fires when the next of those messages must be sent.
+    /// sends a few dead messages about itself, and then rejoins with tags that do not mark it as a
+    /// server. This timer fires when the next of those messages must be sent.
     Absence,
 }
 

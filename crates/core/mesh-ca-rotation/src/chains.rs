@@ -51,9 +51,9 @@ pub fn plan_rotation(
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
     // `chain` lists cross-signed certificates, newest first. Each one is useful only while the root
-    // that signed it is still trusted. So remove the last certificate for as long as its signer is
-    // no longer trusted. Never remove the first certificate, in which the root that is being
-    // replaced signs its replacement.
+    // that signed it is still trusted. So remove certificates from the old end for as long as their
+    // signers are not trusted. The first certificate is always needed, because it was signed by the
+    // root that has been active until now.
     let has_retired_issuer = |pem: &String| issuer(context, pem, &own).is_none();
     while chain.len() > 1 && chain.last().is_some_and(has_retired_issuer) {
         chain.pop();
@@ -73,12 +73,12 @@ pub fn plan_rotation(
     let length_max = if is_promoted { 1 } else { CROSS_SIGNATURES_MAX };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
-    // `chain` links the new CA root to older roots. If we have just cut certificates off it, a
-    // datacenter that knows only an old root may be unable to verify our new certificates. Refuse
-    // the rotation in that case.
+    // `chain` links the new CA root to older roots, and we may just have shortened it to fit its
+    // length limit. A datacenter that knows only one of the oldest roots could then not verify our
+    // new certificates. Refuse the rotation if there may be such a datacenter.
     //
-    // Only the primary datacenter needs this check. The roots of a secondary sign only the
-    // certificates of its own agents, which no other datacenter verifies.
+    // This matters only in the primary, whose roots are used by the whole mesh. A secondary's roots
+    // are used only for the certificates of its own agents, which no other datacenter verifies.
     if is_cut_short && context.owns_mesh_roots() {
         let lagging = unreached_datacenters(context, wan, &chain, &own);
         if !lagging.is_empty() {
@@ -113,9 +113,10 @@ fn unreached_datacenters(
 /// intermediate certificate, which the primary signs with its active root. All other datacenters
 /// must be able to verify that intermediate.
 ///
-/// A datacenter that lacks the primary's active root can normally do so, because an older root has
-/// cross-signed the active one. But a root that was created during a promotion (when a secondary
-/// became the primary) is linked to older roots only by a certificate that may not sign other CAs.
+/// A datacenter that lacks the active root can normally do so, because an older root has
+/// cross-signed the active one. That does not work if the primary used to be a secondary, and
+/// created the root when it was promoted. The only link to older roots is then its former
+/// intermediate, whose path length limit forbids further intermediates below it.
 ///
 /// # Errors
 /// Fails if another datacenter has not confirmed receiving the primary's active root, unless we
@@ -125,18 +126,19 @@ pub fn check_new_key(
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let stored_trust = context.view.trust();
-    // `received.report` gives only the id of the primary's active root. Look for the certificate in
-    // `stored_trust`, our copy of the primary's roots. If our copy has a different active root, we
-    // cannot inspect the certificate. We then assume that datacenters with only older roots could
-    // not verify anything that it signs.
+    // Find out whether datacenters that have only older roots can verify an intermediate signed by
+    // the primary's active root. They cannot if that root was created when a secondary was promoted
+    // to primary, which we can tell from the root's certificate. The primary's report gives only
+    // the root's id, so look for the certificate among our stored roots. If we do not have it,
+    // assume the worst.
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
     let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(context, root));
     // We are a secondary datacenter, and want a new intermediate certificate signed by the
-    // primary's active root. List the datacenters that may not have that root yet. Leave out our
-    // own, whose name is `received.secondary`, because the primary sends us the root along with the
-    // intermediate.
+    // primary's active root. List the datacenters that may not have that root yet, since they might
+    // reject the certificates that we would sign. Leave out our own (`received.secondary`), because
+    // the primary sends us the root along with the intermediate.
     let lagging = received.report.lagging_except(received.secondary);
     if leads_to_earlier_roots || lagging.is_empty() {
         return Ok(());
@@ -144,21 +146,24 @@ pub fn check_new_key(
     Err(LaggingDatacenters(lagging))
 }
 
-/// Returns the certificate chain with which a secondary datacenter may continue to sign, or `None`
-/// if it needs a new intermediate certificate from the primary.
+/// Returns the certificate chain with which this secondary datacenter may continue to sign, or
+/// `None` if it needs a new intermediate certificate from the primary.
 ///
-/// Pass true for `is_awaited` if some datacenter may not have received the primary's active root
-/// yet. This matters after a secondary has been promoted to primary, and has created a new root.
-/// Older roots cannot vouch for intermediates under the new root, so a datacenter without the new
-/// root would reject them. After a promotion, the caller therefore keeps its old intermediate while
-/// `is_awaited` is true or the root is still new, provided that the old chain is still trusted.
+/// A new primary root normally calls for a new intermediate. But when another secondary is promoted
+/// to primary, it creates a root whose intermediates can be verified only by datacenters that
+/// already have that root. In that case we keep our old chain, if it is still trusted, until the
+/// root has had time to spread. That means waiting for half the lifetime of a service certificate,
+/// and for as long as `is_awaited` is true. Pass true for `is_awaited` if some datacenter may not
+/// have received the root yet.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,
     is_awaited: bool,
 ) -> Option<Vec<String>> {
-    // A secondary also has a root of its own, and signs service certificates with that root's
-    // private key. So the intermediate certificate is usable only if it was issued for that key.
+    // Every datacenter has one CA private key, which is stored with a self-signed root
+    // (`own_root`). A secondary's intermediate is a second certificate for that same key, signed by
+    // the primary. So we can sign with the stored intermediate only if it belongs to our current
+    // key.
     let own_root = context.view.connect().active()?;
     let primary_root = primary_trust.active()?;
     let chain = signing_chain(context);
@@ -201,9 +206,9 @@ pub fn reusable_chain(
     }
 }
 
-/// Returns true if the secondary's intermediate comes from the primary's active root, but is not
-/// valid yet. This happens if the primary's clock was ahead when it signed. The secondary keeps
-/// such an intermediate only until it gets a valid one.
+/// Returns true if this secondary datacenter's intermediate CA certificate was issued by the
+/// primary's active root, but has a start date in the future. This happens if the primary's clock
+/// was ahead when it signed. The caller then asks the primary for a new certificate.
 pub fn has_early_signer(context: CaContext<'_>, primary_trust: &Trust) -> bool {
     let Some(primary_root) = primary_trust.active() else {
         return false;
@@ -268,17 +273,18 @@ fn issuer<'a>(context: CaContext<'_>, pem: &str, trust: &'a Trust) -> Option<&'a
 
 /// Returns true if `root` was created by a secondary datacenter when it was promoted to primary.
 ///
-/// Such a root has the same name and key as that datacenter's former intermediate certificate. So a
-/// peer that trusts only earlier roots can verify the root's leaf certificates through that
-/// intermediate. The peer cannot verify CA certificates issued by the root, because the
-/// intermediate is allowed to sign only leaves.
+/// Such a root reuses the name and key of that datacenter's former intermediate certificate. This
+/// lets a peer that trusts only earlier roots verify new leaf certificates through the former
+/// intermediate. But that intermediate may sign only leaves. So the root should not issue
+/// intermediates until all peers have received the root itself.
 fn is_from_promotion(context: CaContext<'_>, root: &PublicCaRoot) -> bool {
     let facts = context.reader.read(&root.root_cert);
     facts.is_some_and(|facts| facts.subject.starts_with(INTERMEDIATE_NAME_START))
 }
 
-/// Returns true if the certificate `pem` belongs to the key of `own_root`, and is still in the
-/// first half of its lifetime.
+/// Returns true if this datacenter may go on signing with the CA certificate `pem`. The certificate
+/// must belong to our private key, which is stored in `own_root`. It must also be in the first half
+/// of its lifetime, because it is renewed at the halfway point, well before it expires.
 fn can_sign(context: CaContext<'_>, own_root: &CaRoot, pem: &str) -> bool {
     let Some(facts) = context.reader.read(pem) else {
         return false;

@@ -104,10 +104,11 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
     datacenters
 }
 
-/// The state of the leader's task that adds the datacenters of the WAN pool to the CA's replicated
-/// list of datacenters. They stay in that list until an operator removes them.
+/// The CA keeps a list of all other datacenters in the Raft state, so that it does not retire a
+/// root that one of them may still need. A task on the leader adds each datacenter of the WAN pool
+/// to that list, where it stays until an operator removes it.
 ///
-/// This state lives only in the leader's memory, and starts empty after an election.
+/// This is the state of that task. It lives only in memory, and starts empty after an election.
 #[derive(Debug, Default)]
 pub struct Enrollment {
     /// The CA keeps a list of the other datacenters in the Raft state. This set holds the names
@@ -118,9 +119,12 @@ pub struct Enrollment {
 }
 
 impl Enrollment {
-    /// Returns the commands that add missing datacenters of the WAN pool to the CA's replicated
-    /// list. Failed datacenters are added too. One that an operator has removed is added again only
-    /// if it is alive.
+    /// The CA lists the other datacenters, so that it does not retire a root that one of them may
+    /// still need. Returns the commands that add the missing datacenters of the WAN pool to that
+    /// list.
+    ///
+    /// A failed datacenter is added too, because it may come back. But one that an operator has
+    /// removed from the list is added again only if it is alive.
     pub fn step(&mut self, context: CaContext<'_>, wan: &WanDatacenters) -> Vec<Command> {
         if !context.has_ledger() || !context.has_mesh {
             return Vec::new();
@@ -133,7 +137,9 @@ impl Enrollment {
                 continue;
             }
             // The datacenter `name` is in the WAN pool, but not in the CA's list of datacenters. If
-            // we have seen it in that list before, an operator must have removed it.
+            // we have seen it in that list before, an operator has removed it, presumably because
+            // it is gone for good. Respect that, unless the datacenter is alive and may therefore
+            // still depend on our roots.
             let was_removed_by_operator = self.enrolled.contains(name);
             if wan.alive.contains(name) || !was_removed_by_operator {
                 let confirmed_root = None;

@@ -28,23 +28,28 @@ const STEP_MS_MAX: u64 = 3_600_000;
 const LAST_STEP_MS: u64 = 3000;
 
 // The next three constants depend on each other. For each CA root, the Raft state stores how much
-// longer the root must stay trusted. The leader counts that time down, subtracting up to a third of
-// it in one write. Such a write may come just after a server has signed a certificate. So a server
-// signs only if the stored time is at least 1.5 certificate lifetimes. Two thirds of that still
-// cover the lifetime of the new certificate.
+// longer the root must stay trusted. The leader counts that time down with occasional writes, each
+// of which subtracts up to a third of it.
+//
+// Such a write may come just after a server has signed a certificate, and the two thirds that
+// remain must still cover the certificate's lifetime. So before a server signs, it makes sure that
+// the stored time is at least 1.5 lifetimes, and raises it if necessary.
 
-/// A server signs a certificate only if the CA root will stay trusted for at least 1.5 times the
-/// certificate's lifetime. This constant is twice that factor, so that it is an integer.
+/// Before a server signs a certificate, the stored time for which the CA root stays trusted must be
+/// at least 1.5 times the certificate's lifetime. The margin is needed because the leader may
+/// subtract a third of that time at any moment. This constant expresses 1.5 as a number of halves.
 const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
-/// The leader gradually lowers the stored time for which a CA root must stay trusted. Each step
-/// except the last subtracts at most `1 / STEP_DIVISOR` of that time.
+/// The Raft state stores how much longer each CA root must stay trusted. As time passes, the leader
+/// lowers that value with occasional writes. Each write subtracts at most `1 / STEP_DIVISOR` of the
+/// value, until only a few seconds are left and it is set to zero.
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;
 
-/// Returns the command that keeps the CA root trusted for longer than a new certificate of this
-/// kind is valid. The server must apply it before signing. Returns `None` if the root will already
-/// stay trusted for long enough.
+/// After a CA root has been replaced, it stays trusted only for a time that is stored in the Raft
+/// state. Returns the command that extends this time, so that it covers the lifetime of the service
+/// or agent certificate that is about to be signed. The server must apply the command before
+/// signing. Returns `None` if the stored time is already long enough.
 pub fn before_signing(context: CaContext<'_>, kind: LeafKind) -> Option<Command> {
     if !context.has_ledger() {
         return None;
@@ -70,8 +75,10 @@ pub struct Countdown {
     timers: SortedMap<RootUse, StepTimer>,
 }
 
-/// Tells the leader when it may next lower `hold_ms`, the stored time for which a CA root must stay
-/// trusted. `since` is when the leader first saw the current `hold_ms`.
+/// Measures one step of the countdown after which a CA root need not be trusted any more. `hold_ms`
+/// is the remaining time that is stored in the Raft state, and `since` is when the leader first saw
+/// that value. Once a step's worth of time has passed since then, the leader subtracts the step
+/// from the stored value.
 #[derive(Clone, Copy, Debug)]
 struct StepTimer {
     hold_ms: u64,
@@ -80,11 +87,11 @@ struct StepTimer {
 
 impl Countdown {
     /// For each CA root, the Raft state stores how much longer the root must stay trusted. This
-    /// returns the commands that update those times.
+    /// returns the commands that update those times. `now` comes from the monotonic clock.
     ///
-    /// While new certificates depend on a root, its time stays at twice the lifetime of a
-    /// certificate. Once the root has been replaced, its time is counted down to zero. `now` comes
-    /// from the monotonic clock.
+    /// While a root is still used for signing, its time is kept at twice the lifetime of a
+    /// certificate, which safely covers any certificate signed now. Once the root has been
+    /// replaced, its time is counted down to zero.
     pub fn step(&mut self, context: CaContext<'_>, now: Duration) -> Vec<Command> {
         if !context.has_ledger() {
             return Vec::new();
@@ -102,10 +109,11 @@ impl Countdown {
             }
         }
 
-        // `holds_ms` has a countdown for each CA root, which says how long the root must stay
-        // trusted. The leader lowers each countdown in steps, and `self.timers` measures the wait
-        // until the next step. A timer belongs to the value at which it was started, so drop the
-        // timer if the countdown has changed since. A new timer is started below if needed.
+        // `holds_ms` says how much longer each CA root must stay trusted. It stores remaining times
+        // rather than deadlines, so that a wrong wall clock cannot end them early. `self.timers`
+        // measures how long each value has been unchanged, so that the leader knows how much to
+        // subtract. Drop the timer of a value that has changed. A new one is started below if
+        // needed.
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
@@ -142,13 +150,14 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// Returns the next lower value that the leader should write to Raft for `hold_ms`, the
-    /// remaining time for which a CA root must stay trusted. Returns `None` if it is too early to
-    /// lower it.
+    /// `hold_ms` is the remaining time for which a CA root must stay trusted. Returns the lower
+    /// value that the leader should write to Raft to account for the time that has passed. Returns
+    /// `None` if it is too early for that.
     ///
-    /// The time is lowered in steps of at most `STEP_MS_MAX`, so that an election loses little
-    /// progress. The first call with a given `hold_ms` starts a timer for one step. Once the timer
-    /// has expired, the result is `hold_ms` minus the length of the step.
+    /// The first call with a given `hold_ms` starts a timer for one step. Once the timer has
+    /// expired, the result is `hold_ms` minus the length of the step. The timer lives only in
+    /// memory, so a new leader has to start the step again. That is why a step lasts at most
+    /// `STEP_MS_MAX`.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,
@@ -170,8 +179,9 @@ impl Countdown {
 pub(crate) fn needed_roots(context: CaContext<'_>, kind: LeafKind) -> BTreeSet<String> {
     let holds_ms = &context.ledger().holds_ms;
     let mut needed = current_uses(context);
-    // If a trusted root has no record of how long it must stay trusted, nothing is known about what
-    // it signed. So assume that valid certificates still depend on it.
+    // A trusted root may have no record of how long it must stay trusted, for example just after an
+    // upgrade from an older version of Tribune. We then do not know when its certificates expire,
+    // so assume that some are still valid.
     for root_use in trusted_uses(context) {
         if !holds_ms.contains_key(&root_use) {
             needed.insert(root_use);
@@ -186,17 +196,18 @@ pub(crate) fn needed_roots(context: CaContext<'_>, kind: LeafKind) -> BTreeSet<S
     of_kind.map(|root_use| root_use.root_id).collect_set()
 }
 
-/// Returns the CA roots on which newly signed certificates depend, each paired with the kind of
-/// certificate (agent or service).
+/// Returns the CA roots that are needed to verify the certificates which this datacenter signs now.
+/// Agent and service certificates can have different roots, so each root is paired with the kind of
+/// certificate that it verifies.
 fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
-    // Every datacenter signs the certificates of its agents with its own root.
+    // Agent certificates need only this datacenter's own active root. Even a secondary signs them
+    // with that root, rather than with its intermediate from the primary.
     let own_root_id = context.view.connect().active().map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
     if context.has_mesh {
-        // Service certificates can depend on two roots. One is the primary's active root. The other
-        // is the root that issued the CA certificate with which we sign. They differ if this
-        // secondary datacenter has not replaced its intermediate since the last rotation. Both
-        // roots must stay trusted.
+        // Service certificates normally chain to the primary's active root. But a secondary may not
+        // have replaced its intermediate since the last rotation, so that its certificates still
+        // chain to an older root. Include both roots, so that both stay trusted.
         let mesh_root_id = context.view.trust().active().map(|root| root.id.clone());
         uses.extend(uses_of(mesh_root_id, LeafKind::Service));
         uses.extend(uses_of(chains::signing_root(context), LeafKind::Service));

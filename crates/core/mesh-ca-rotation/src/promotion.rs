@@ -12,8 +12,11 @@ use crate::CaContext;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Successor {
     /// The subject name for the root that a secondary creates when it becomes the primary. The root
-    /// reuses the name and the key of the datacenter's intermediate certificate. `None` if there is
-    /// no intermediate, in which case the root gets a new name and a new key.
+    /// reuses the name and the key of the datacenter's intermediate certificate. Peers that trust
+    /// only the old primary's roots can then still verify new leaf certificates, through that
+    /// intermediate.
+    ///
+    /// `None` if there is no intermediate, in which case the root gets a new name and a new key.
     pub name: Option<String>,
     /// The certificates that link the new root to the earlier roots, as one PEM string.
     pub cross_signed: String,
@@ -28,8 +31,9 @@ pub struct Successor {
 pub fn successor(context: CaContext<'_>) -> Option<Successor> {
     let own_root = context.view.connect().active()?;
     let primary_trust = context.view.mesh_ca().primary.as_ref()?;
-    // Find the CA certificate with which this datacenter signs. Ignore a certificate that does not
-    // match the private key of `own_root`.
+    // Find the CA certificate with which this datacenter has signed as a secondary. It is stored
+    // along with the primary's roots, as the first certificate of `primary_trust.chain`. It is of
+    // use only if it belongs to our current private key, which is stored in `own_root`.
     let signer = primary_trust
         .chain
         .first()
@@ -39,25 +43,26 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
         .iter()
         .any(|root| root.id == own_root.id);
     let has_no_intermediate = signer.is_none_or(|pem| *pem == own_root.root_cert);
-    // This datacenter is becoming the primary, and may have been the primary before. It needs no
-    // new root if two conditions hold: the mesh still trusts the datacenter's old root, and the
-    // datacenter has not switched to signing with an intermediate certificate.
+    // This datacenter is becoming the primary, and may have been the primary before. If it still
+    // signs directly with its root from that time, and the mesh still trusts that root, it can
+    // simply carry on with it.
     if is_trusted && has_no_intermediate {
         return None;
     }
-    // This datacenter is becoming the primary, but has no signing certificate that matches its
-    // private key. So nothing can link its new root to the earlier roots. The new root gets a new
-    // name and no cross-signed certificates.
+    // This datacenter is becoming the primary, and must create a root. Normally, that root copies
+    // the name and key of our intermediate certificate, which links it to the earlier roots. But we
+    // have no intermediate for our current key, so the root is created from scratch, without such a
+    // link.
     let Some(signer) = signer else {
         return Some(Successor {
             name: None,
             cross_signed: String::new(),
         });
     };
-    // This datacenter is becoming the primary, and must create a root. That root gets the same
-    // subject name as `signer`, the CA certificate with which we have signed so far. `signer` is
-    // usually our intermediate. It can also be a root of our own that the mesh has stopped
-    // trusting.
+    // This datacenter is becoming the primary, and must create a root. Give that root the same
+    // subject name as `signer`, the CA certificate with which we have signed so far. The two also
+    // share their key, so peers that do not have the new root yet can verify its leaf certificates
+    // through `signer`.
     let name = context.reader.read(signer).map(|facts| facts.subject);
     Some(Successor {
         name,
@@ -137,9 +142,11 @@ impl<'a> Handover<'a> {
     }
 
     /// Returns true if the new primary datacenter inherits the CA setting `name` from the old
-    /// primary. Two things must hold for that. The old primary's value must have been set through
-    /// the API. The new primary must either have no value, or one that comes from its configuration
-    /// files.
+    /// primary.
+    ///
+    /// Only a value that was set through the API is inherited, because each datacenter has its own
+    /// configuration files. The inherited value takes precedence over the new primary's files, but
+    /// never replaces a value that an operator has set through the new primary's API.
     fn is_inherited(self, name: &str, of_primary: &SettingValue) -> bool {
         let of_promoted = self.promoted.values.get(name);
         !of_primary.is_from_files && of_promoted.is_none_or(|value| value.is_from_files)

@@ -22,12 +22,9 @@ const CHECKS_PER_LIFE: u32 = 50;
 /// the root's age. After a restore or a long downtime, the running time is far less than the real
 /// age. Without this limit, the root could then expire before it is rotated.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
-/// Divide the lifetime of a CA root by this number to get a limit on how long the leader may
-/// postpone the root's rotation.
-///
-/// The leader postpones a rotation if the wall clock says that it is due, but the cluster has not
-/// been running for that long, since the wall clock may be wrong. The limit ensures that the root
-/// is still replaced well before it expires.
+/// When the wall clock says that a CA root is due for rotation, the leader may postpone the
+/// rotation in case that clock is wrong. It postpones by at most the root's lifetime divided by
+/// this number, so that the root is still replaced well before it expires.
 const OVERDUE_PARTS_OF_LIFE: u32 = 20;
 
 /// Returns how long the leader waits between two checks of the roots.
@@ -49,7 +46,10 @@ impl RootRenewal {
     /// A root is due once half of its lifetime has passed by the wall clock. But if that clock is
     /// ahead, the new root would get a start date in the future. So the leader also waits until the
     /// cluster has really been running for half of the root's lifetime since it stored the root.
-    /// This extra wait lasts at most `OVERDUE_TIME_MAX`.
+    ///
+    /// The wall clock may be right after all, for example if the cluster was down for a long time.
+    /// So the leader stops waiting after at most `OVERDUE_TIME_MAX`, to keep the root from
+    /// expiring.
     pub fn is_due(&mut self, context: CaContext<'_>, now: Duration) -> bool {
         let active = context.view.connect().active();
         let Some(root) =

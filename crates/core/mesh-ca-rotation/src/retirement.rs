@@ -81,8 +81,8 @@ pub fn decide(context: CaContext<'_>, wan: &WanDatacenters, reports: &Reports) -
     }
 }
 
-/// Returns the ids of this datacenter's own roots that are not needed to verify any certificate
-/// that this datacenter has issued.
+/// Returns the ids of the roots in this datacenter's CA that none of its unexpired certificates
+/// needs. In a secondary, this does not cover the roots that it has received from the primary.
 fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
     let needed_by_agents = holds::needed_roots(context, LeafKind::Agent);
     let roots = context
@@ -97,8 +97,10 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
     if context.owns_mesh_roots() {
         // So far, `unused` lists the roots that no agent certificate needs. But the primary
         // datacenter also uses its roots for service certificates, so take the roots that those
-        // need off the list. `is_needed` expects the report of the datacenter to check, and the
-        // report of the primary. Here both are our own.
+        // need off the list.
+        //
+        // `is_needed` normally compares another datacenter's list of the roots that it uses with
+        // the primary's list. Here the primary is checking itself, so it passes its own list twice.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }
@@ -111,9 +113,10 @@ fn is_needed(root: &str, report: &RootReport, primary: &RootReport) -> bool {
     if !report.shares_mesh_with(primary) {
         return false;
     }
-    // After an operator has forced a change of primary, a datacenter may still use a root that the
-    // new primary has never seen. Any of the primary's roots might have cross-signed that unknown
-    // root, so all of them must be kept.
+    // The datacenter may still use a root that the primary has never seen, such as one that a
+    // former primary created just before it was replaced. We can verify certificates under that
+    // root only through the older root that cross-signed it. We cannot tell which of our roots that
+    // is, so keep them all.
     let needs_unknown_root = !report.needed.is_subset(&primary.trusted);
     report.needed.contains(root) || report.lags_behind(primary) || needs_unknown_root
 }

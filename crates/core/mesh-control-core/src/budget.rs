@@ -36,8 +36,9 @@ const BYTES_PER_MIB: usize = 1024 * 1024;
 /// connections, and mesh proxies last.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
-    /// An xDS client that calls services directly, without a sidecar. The agent reserves memory
-    /// separately for each service that the client calls.
+    /// The memory holds the routes and endpoints for an xDS client that calls services directly,
+    /// without a sidecar. The agent tracks each service that the client calls on its own, with its
+    /// own reservation.
     Client,
     /// The memory is for an incoming connection or stream that has not been identified as a proxy's
     /// yet.
@@ -60,9 +61,10 @@ pub struct Reservation {
     budget: Arc<Budget>,
     holder: Holder,
     bytes: usize,
-    /// The largest size that this share of the agent's memory budget has had while memory was
-    /// plentiful. When memory is scarce, the share may grow to at most twice this size. Memory is
-    /// scarce once 70 to 90 percent of the budget is in use, depending on `holder`.
+    /// The largest size that this reservation has had while the memory budget still had plenty of
+    /// room. Once the budget is nearly full, the reservation may grow to at most twice this size.
+    /// That leaves room for ordinary updates, but keeps one proxy or client from taking all the
+    /// remaining memory.
     granted_bytes: usize,
     /// The bytes that did not fit into the memory budget, and were taken from the spare pool, a
     /// small emergency reserve on top of the budget. They are not included in `bytes`.
@@ -100,10 +102,11 @@ impl Budget {
 impl Reservation {
     /// Changes the size of this memory reservation. Shrinking always succeeds.
     ///
-    /// A reservation grows freely until the shared budget is 70 to 90 percent full, depending on
-    /// the kind of consumer. The rest of the budget is kept for consumers that are already being
-    /// served, so that they can still get updates. Within that rest, a reservation may grow only to
-    /// twice the size that it had reached before.
+    /// A reservation grows freely until the shared budget is nearly full. The threshold is 70
+    /// percent for an xDS client, 80 for an unidentified connection and 90 for a proxy. The
+    /// remaining memory is kept for updates to those that are already being served. So above the
+    /// threshold, a reservation may grow only to twice the largest size that it had below the
+    /// threshold.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
@@ -181,9 +184,12 @@ impl Reservation {
         Ok(())
     }
 
-    /// Resizes the reservation even if that exceeds the budget, so that a running proxy still gets
-    /// its intentions. Returns false if the total is then more than a quarter over the budget. The
-    /// new size applies anyway, but the caller must reduce its memory use.
+    /// Changes the size of this memory reservation, even if that exceeds the budget. This is for
+    /// the memory that holds a running proxy's intentions. Refusing it would leave the proxy
+    /// enforcing outdated access rules.
+    ///
+    /// Returns false if the total is then more than a quarter over the budget. The new size applies
+    /// anyway, but the caller must reduce its memory use.
     #[must_use]
     pub fn overdraw(&mut self, bytes: usize) -> bool {
         self.resize_spare_part(0);
@@ -196,9 +202,8 @@ impl Reservation {
         // Add the new size to the shared counter before subtracting the old size. Otherwise,
         // another thread could briefly see this reservation's memory as free, and take it.
         //
-        // Leave `granted_bytes` unchanged. When memory is scarce, a reservation may grow to twice
-        // that value. This method ignores the budget, so a size taken here must not entitle the
-        // reservation to even more.
+        // Do not update `granted_bytes`, from which `resize` computes how far this reservation may
+        // grow when the budget is nearly full. Exceeding the budget here must not raise that limit.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
         self.bytes = bytes;

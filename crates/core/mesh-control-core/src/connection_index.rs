@@ -13,7 +13,8 @@ pub(crate) struct ConnectionIndex {
     /// Finds a proxy's id by the version number of a configuration that was sent to it. The key
     /// includes the connection because versions are random, so two proxies may share one.
     by_version: SortedMap<(u64, ConnectionId), String>,
-    /// The connections that await an acknowledgment, ordered by their deadline in seconds.
+    /// The connections whose proxies have yet to acknowledge a configuration that was sent to them.
+    /// They are ordered by the deadline for doing so, in seconds.
     by_due_s: SortedSet<(u64, ConnectionId)>,
 }
 

@@ -29,8 +29,12 @@ pub struct ServiceBehindProxies {
 }
 
 impl Endpoints {
-    /// Combines the health of `endpoints` with that of the instances in `behind_proxies`. If that
-    /// is `None`, only the endpoints' own checks count.
+    /// Computes the health of `endpoints`, the addresses that a caller in the mesh connects to.
+    ///
+    /// An endpoint is usually a sidecar or a gateway, and `behind_proxies` lists the service
+    /// instances to which those forward calls. A sidecar inherits the failing checks of its
+    /// instance. A gateway moves back in the failover order if none of its instances is healthy. If
+    /// `behind_proxies` is `None`, only the endpoints' own checks count.
     pub fn new(
         endpoints: &[Instance],
         behind_proxies: Option<ServiceBehindProxies>,
@@ -55,11 +59,12 @@ impl Endpoints {
         Endpoints { rows, rank }
     }
 
-    /// Returns the priority of these endpoints when a server picks one of a prepared query's
-    /// failover targets.
+    /// A server that runs a prepared query for a proxy must pick one of the query's failover
+    /// targets. It calls this function on the endpoints of each target, to find out how good a
+    /// choice that target is.
     ///
-    /// Endpoints without a healthy instance get the worst priority. The proxy sees only the target
-    /// that the server picks, so it cannot move on to a healthy one by itself.
+    /// A target without a healthy endpoint gets the worst rank. The proxy sees only the target that
+    /// the server picks, so it cannot move on to a healthy one by itself.
     pub fn rank_in_query(&self) -> FailoverRank {
         let only_passing = false;
         if service_health::usable(&self.rows, only_passing).is_empty() {
@@ -88,12 +93,13 @@ impl ServiceBehindProxies {
         if let Some(subset) = subset {
             in_subset.retain(|instance| subset.matches(instance, &budget));
         }
-        // The instances are used to judge the health of the proxies in front of them. Some may be
-        // missing, because ACLs hide them or the filter was too expensive to evaluate.
+        // `instances` lists the instances of a service, whose health also counts for the sidecars
+        // and gateways in front of them. The list is incomplete if ACLs hide some instances, or if
+        // the subset's filter expression has exceeded its evaluation budget.
         //
-        // A sidecar is judged by its own instance alone, so an incomplete list is still useful for
-        // sidecars. A terminating gateway counts as failing if none of the instances is healthy,
-        // and only a complete list can show that.
+        // A terminating gateway counts as failing if none of the instances is healthy. Only a
+        // complete list can show that, so gateways get no list otherwise. Each sidecar needs only
+        // its own instance, so sidecars always get the list.
         let is_complete = !is_filtered && !budget.is_exceeded();
         Some(ServiceBehindProxies {
             for_sidecars: instances.to_vec(),

@@ -49,8 +49,10 @@ enum Confirmation {
 }
 
 impl FailoverOrder {
-    /// Records `rank`, the failover priority of the instances that were just read for `source`.
-    /// Returns true if the failover order may have changed.
+    /// Records the result of reading the instances of a failover target. `source` identifies the
+    /// target, such as a service in a certain datacenter. `rank` says how far back the target
+    /// belongs in the failover order, given the health of its instances. Returns true if the
+    /// failover order may have changed.
     pub fn note_reading(
         &mut self,
         source: &Source,
@@ -74,8 +76,8 @@ impl FailoverOrder {
     ///
     /// The target moves towards the end of the failover order, because the proxy's list of its
     /// instances may be outdated. This normally happens after a short delay, during which the list
-    /// is still recent enough. If this agent has never read the instances, the target moves at
-    /// once. The proxy may then still be using a very old list from before the agent restarted.
+    /// is still recent enough. There is no delay if this agent has never read the instances,
+    /// because the proxy's list then dates from before the agent restarted, and may be very old.
     pub fn note_failure(&mut self, source: &Source, now_s: u64) -> bool {
         if let Some(state) = self.sources.get_mut(source) {
             state.miss_confirmation(now_s);
@@ -89,7 +91,10 @@ impl FailoverOrder {
         true
     }
 
-    /// When to call [`FailoverOrder::advance_clock`].
+    /// Returns the time at which the next failover target must be moved back, because its
+    /// datacenter will have been unreachable or leaderless for too long. Call
+    /// [`FailoverOrder::advance_clock`] at that time. Returns `None` if no target is waiting to be
+    /// moved.
     pub fn deadline_s(&self) -> Option<u64> {
         self.sources.values().filter_map(SourceState::due_s).min()
     }
@@ -124,10 +129,9 @@ impl FailoverOrder {
         for split in routes.flat_map(|route| &mut route.splits) {
             split.targets.order_by_key(rank_at);
         }
-        // If this configuration is for an xDS client without a sidecar, it covers a single service.
-        // Sort that service's failover targets by priority. The service's routes may lead to other
-        // services, but the client requests a separate configuration for each of those, and their
-        // targets are sorted there.
+        // The configuration for an xDS client without a sidecar has one more list of failover
+        // targets, for the one service that the configuration describes. Sort that list by the
+        // targets' health too.
         if let Some(direct) = &mut plan.direct {
             direct.own_targets.order_by_key(rank_at);
         }

@@ -85,12 +85,12 @@ impl Planner<'_> {
     }
 
     /// Computes a partial configuration for a proxy whose token has been revoked or has lost
-    /// `service:write`. That proxy may still be running, so it must keep getting its intentions,
-    /// but it gets no other updates. `services` are the services that the proxy acted for until
-    /// then, and `permissions` are those of the agent's token.
+    /// `service:write`. The proxy may still be accepting calls, so it must learn if an operator
+    /// denies a caller. It therefore keeps getting its intentions, but no other updates.
     ///
-    /// The data is read with the agent's token, which may see more than the proxy's token ever did.
-    /// So the result must reveal nothing about services that are not in `services`.
+    /// The data is read with the agent's token, whose `permissions` may go beyond those that the
+    /// proxy ever had. So the result is restricted to `services`, the services that the proxy acted
+    /// for before it lost its permission.
     pub fn of_callers(
         &mut self,
         proxy: &Registration,
@@ -98,8 +98,8 @@ impl Planner<'_> {
         permissions: &Permissions,
     ) -> Option<Planned> {
         // This function computes an update that changes only a proxy's intentions. An ingress
-        // gateway has none, because mesh services do not call it, so its update is empty. Setting
-        // `is_partial` makes the gateway keep its current configuration instead of replacing it
+        // gateway has none, so the result for it is empty. Like every result of this function, it
+        // must be marked as partial. Otherwise the gateway would replace its whole configuration
         // with the empty one.
         if proxy.kind == ProxyKind::IngressGateway {
             let plan = Plan {
@@ -139,9 +139,10 @@ impl Planner<'_> {
             services.into_iter().partition(|name| may_use(name));
         // The services for which this proxy accepts calls, and whose intentions it therefore needs.
         let destinations = match proxy.kind {
-            // Always read the intentions of a sidecar's own service, even if `may_use` says that
-            // the ACL token lacks permission for it. The missing permission is still reported,
-            // because the service is then in `forbidden`.
+            // A sidecar needs the intentions of its own service to authorize incoming calls, so
+            // always ask for them. This does not bypass ACLs, because the query still runs with an
+            // ACL token. If that token lacks permission, the service is listed in `forbidden`,
+            // which reports the problem.
             ProxyKind::Sidecar => vec![proxy.service.clone()],
             ProxyKind::IngressGateway => Vec::new(),
             ProxyKind::TerminatingGateway => allowed.clone(),

@@ -6,8 +6,9 @@ use tribune_mesh_model::Registration;
 
 use crate::UpdaterStatus;
 
-/// How many tokens are remembered per proxy. One is not enough, because a proxy that is restarted
-/// with a new token runs next to its old process for a while.
+/// The agent remembers the ACL tokens that a proxy has used, so that a running proxy can reconnect
+/// even after its token is revoked. This is how many it remembers per proxy. One is not enough,
+/// because a proxy that is restarted with a new token runs next to its old process for a while.
 const TOKENS_MAX: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -34,10 +35,11 @@ impl ProxyRecord {
         self.tokens.iter().find(|token| token.digest == *digest)
     }
 
-    /// Updates what the agent remembers about this proxy. Returns true if anything has changed.
+    /// Records the proxy's current registration, and the certificates that it has obtained with the
+    /// ACL token whose hash is `digest`. Returns true if anything has changed.
     ///
-    /// `digest` is the hash of the proxy's ACL token. The record notes for which services the proxy
-    /// has obtained certificates with that token, and when they expire.
+    /// If the token is later revoked, this record shows that the proxy used it legitimately. The
+    /// proxy may then still reconnect, to get updated intentions for the services that it serves.
     pub(crate) fn renew(
         &mut self,
         registration: &Registration,
@@ -52,8 +54,9 @@ impl ProxyRecord {
             self.registration = registration.clone();
         }
 
-        // `certificate_end_s` is 0 if the proxy has never obtained a certificate with this ACL
-        // token.
+        // For each ACL token, we record when the last certificate obtained with it expires, because
+        // the token must be remembered until then. The value 0 means that no certificate was
+        // obtained with this token.
         let recorded_end_s = self
             .find(&digest)
             .map_or(0, |token| token.certificate_end_s);

@@ -11,7 +11,8 @@ const PAUSE_MS_MAX: u64 = 8000;
 pub struct Renewal {
     /// The wall-clock time at which the certificate is to be renewed.
     due_ms: u64,
-    /// The wall-clock time at which the certificate's next renewal was scheduled.
+    /// The wall-clock time at which `due_ms` was chosen. If the clock later shows an earlier time
+    /// than this, it must have been set back.
     planned_at_ms: u64,
     /// The id of the CA root that was active when `due_ms` was chosen.
     root: String,

@@ -65,20 +65,23 @@ pub struct Roster {
 /// One proxy that the agent knows.
 #[derive(Debug)]
 struct Member {
-    /// The part that is saved on disk: the proxy's registration and the tokens that it has used.
+    /// What the agent saves on disk about this proxy: its registration and the hashes of the ACL
+    /// tokens that it has used. With these, the agent can recognize the proxy after a restart, even
+    /// if the proxy has been deregistered or its token revoked.
     record: ProxyRecord,
     connections: SortedMap<ConnectionId, Connection>,
-    /// When the last connection ended, or the agent started.
+    /// When this proxy last disconnected from the agent. If it has not done so since the agent
+    /// started, this is when the agent loaded or created its record.
     disconnected_at_s: u64,
     /// Until this time, a disconnected proxy is expected to reconnect, and keeps its port.
     expected_until_s: u64,
     /// True if the proxy may have lacked the latest configuration when it disconnected. The agent
     /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
     was_outdated: bool,
-    /// For each ACL token, when the proxy last ended a connection that used the token. The agent
-    /// remembers the token for at least `ABSENCE_S_MAX` after that time, so that the proxy can
-    /// reconnect with it. These times are not saved on disk, so a restart of the agent sets them
-    /// all to the time of the restart.
+    /// A running proxy may reconnect with a revoked ACL token, as long as the agent remembers that
+    /// the proxy has used that token. For each token hash, this is when the proxy's last connection
+    /// with that token ended. The agent remembers the token for at least `ABSENCE_S_MAX` after that
+    /// time.
     token_disconnected_at_s: SortedMap<[u8; 32], u64>,
 }
 
@@ -113,7 +116,8 @@ struct Connection {
 #[derive(Debug)]
 pub struct ConnectingProxy {
     pub id: String,
-    /// None if the agent has no service with that id.
+    /// The proxy's service registration, or `None` if no service with the proxy's `id` is
+    /// registered on this agent.
     pub registration: Option<Registration>,
     pub permissions: Result<Permissions, Denial>,
     pub token: [u8; 32],
@@ -140,9 +144,9 @@ pub enum RosterChange {
     /// affect the health that the agent reports for the proxy, unless the proxy later fails to
     /// acknowledge the configuration in time.
     Plan,
-    /// Something other than the version of the proxy's configuration has changed. The change may
-    /// affect what the agent saves on disk about its proxies, which ports they occupy, or which
-    /// problems are reported for them.
+    /// The proxy's registration or status has changed, for example because it has received a
+    /// certificate or its token was revoked. The change may affect what the agent saves on disk
+    /// about its proxies, which ports they occupy, or which problems are reported for them.
     Facts,
 }
 
@@ -208,9 +212,10 @@ impl Roster {
         }
 
         // A proxy that is already serving traffic may reconnect even if it has been deregistered or
-        // its token has been revoked. To allow that, look up the registration and the tokens that
-        // we saved from its earlier connections. Do not use them for a proxy process that has just
-        // started, which must be registered and have a valid token.
+        // its token has been revoked. Otherwise it would go on accepting calls without learning of
+        // changed intentions. So look up the registration and the tokens that we saved from its
+        // earlier connections. Do not use them for a proxy process that has just started, which
+        // must be registered and have a valid token.
         let remembered = if is_running {
             self.members.get(&id).map(|member| &member.record)
         } else {
@@ -220,10 +225,10 @@ impl Roster {
         let registration = registration
             .or_else(|| remembered.map(|record| record.registration.clone()))
             .ok_or_else(|| Refusal::Unknown(id.clone()))?;
-        // A running proxy may reconnect with an ACL token that has lost `service:write`, provided
-        // that it once obtained a certificate for the same service with that token. The proxy's
-        // saved record lists the tokens with which it has obtained certificates, so look for the
-        // token there.
+        // A running proxy whose ACL token has lost `service:write` still holds its certificate, and
+        // may still accept calls. We let it reconnect, so that its intentions stay up to date. To
+        // keep strangers out, we require that it once obtained a certificate for the same service
+        // with the same token. The proxy's saved record lists those tokens.
         let earlier_use = remembered
             .filter(|record| record.registration.service == registration.service)
             .and_then(|record| record.find(&token));
@@ -291,8 +296,10 @@ impl Roster {
     /// Remembers that a client which claimed to be the proxy `id` was refused because of its ACL
     /// token.
     fn note_refusal(&mut self, id: String, now_s: u64) {
-        // Anybody can send a request with a wrong token in a proxy's name. So the refusal is
-        // reported as a problem of that proxy only if the proxy is not connected.
+        // We have refused a connection in this proxy's name because of its ACL token. If the proxy
+        // is disconnected, that may be the reason, so remember it as a hint for the operator. If
+        // the proxy is connected, the attempt probably came from somebody else, and must not make
+        // the proxy look faulty.
         let is_disconnected = self
             .members
             .get(&id)
@@ -425,8 +432,10 @@ impl Roster {
         }
     }
 
-    /// Forgets the proxies that have exited or can no longer serve any call. Also drops old records
-    /// of connection attempts that were refused because of their token.
+    /// Forgets the disconnected proxies that are not expected to come back. That is the case once a
+    /// proxy has been away for a long time, and has either been deregistered or has no valid
+    /// certificate left. Also drops old records of connection attempts that were refused because of
+    /// their token.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
         self.refused_at_s
             .retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
@@ -463,7 +472,9 @@ impl Roster {
             .map(|member| member.record.registration.port)
     }
 
-    /// Returns the port and the id of each proxy that may be listening, even if it is deregistered.
+    /// Returns the port and the id of each proxy that is connected or is expected to reconnect
+    /// soon. The agent must not assign these ports to other sidecars. Deregistered proxies are
+    /// included, because deregistering a proxy does not stop its process.
     pub fn held_ports(&self, now_s: u64) -> Vec<(u16, String)> {
         let present = self
             .members
@@ -484,7 +495,8 @@ impl Roster {
         members.map(|(id, _)| id.clone()).collect_set()
     }
 
-    /// The proxies that lack a part of their configuration, by their ids.
+    /// Returns the problems of all proxies that have any, by proxy id. For example, a proxy may be
+    /// disconnected, run an outdated configuration, or have a revoked token.
     pub fn faults(&self, now_s: u64) -> BTreeMap<String, ProxyState> {
         let states = self
             .members
@@ -501,13 +513,13 @@ impl Roster {
         faults
     }
 
-    /// Returns false while the agent is waiting for a proxy to reconnect, or has recently refused a
-    /// proxy because of its token. Returns true otherwise.
+    /// Returns false if the results of `held_ports` or `faults` may change soon, merely because
+    /// time passes. The caller should then poll those two methods frequently. That is the case
+    /// while the agent is waiting for a proxy to reconnect, or is showing a temporary note about a
+    /// refused token.
     ///
-    /// While the result is false, the ports reserved for proxies (`held_ports`) and the problems
-    /// reported about them (`faults`) can change within seconds, merely because time passes. While
-    /// it is true, the caller may poll those two methods less often. The caller must still watch
-    /// [`Roster::next_overdue_s`] and [`Roster::next_silence_s`] separately.
+    /// This does not cover the deadlines for a proxy's acknowledgments and heartbeats. The caller
+    /// gets those from [`Roster::next_overdue_s`] and [`Roster::next_silence_s`].
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
             && self
@@ -533,11 +545,13 @@ impl Member {
         }
     }
 
-    /// Removes old ACL tokens from the record of the tokens that this proxy has used.
+    /// Removes old ACL tokens from the record of the tokens that this proxy has used. The proxy can
+    /// reconnect with a revoked token only while that token is in the record.
     ///
     /// A token is removed once the certificates obtained with it have expired, and the proxy has
-    /// not been connected with it for [`ABSENCE_S_MAX`]. Expiry alone is not enough, because a
-    /// proxy may keep serving its open connections afterwards.
+    /// not been connected with it for [`ABSENCE_S_MAX`]. Expiry alone is not enough. The proxy may
+    /// still be serving open connections, and must be able to reconnect to get updated intentions
+    /// for them.
     fn forget_expired_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected = self
@@ -567,10 +581,10 @@ impl Member {
     }
 
     fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
-        // Report a problem if the proxy has been disconnected for `RETURN_S_MAX`, or at once if its
-        // configuration was already outdated. Do not use `expected_until_s` as the deadline. That
-        // field says how long the proxy's listening port stays reserved, which is a whole minute
-        // after the agent restarts.
+        // Give a disconnected proxy `RETURN_S_MAX` to reconnect before reporting it as outdated.
+        // Report it at once if it lacked the latest configuration when it disconnected.
+        // `expected_until_s` would be the wrong deadline here. After a restart of the agent, it
+        // would hide the problem for a whole minute.
         let is_overdue = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
         if self.connections.is_empty() && is_overdue {
             let since = calendar.timestamp(self.disconnected_at_s);
@@ -628,12 +642,13 @@ impl Connection {
         self.alive_at_s.filter(|at_s| at_s + SILENCE_S_MAX <= now_s)
     }
 
-    /// Explains why the proxy might be running an outdated configuration. In the returned sentence,
-    /// "it" is the proxy and "the current one" is the latest configuration.
+    /// Returns a sentence for the operator that explains why the proxy might be running an outdated
+    /// configuration. If several of these reasons apply, only the first is given:
     ///
-    /// Only the first of these reasons is given: the agent cannot compute the configuration
-    /// (`problem`), the proxy hangs, the proxy cannot apply a part (`fault`), or its acknowledgment
-    /// is overdue.
+    /// 1. The agent cannot compute the configuration.
+    /// 2. The proxy has stopped sending heartbeats.
+    /// 3. The proxy could not apply part of the configuration.
+    /// 4. The proxy has not acknowledged the configuration in time.
     fn outdated_reason(&self, now_s: u64, calendar: Calendar) -> Option<String> {
         if let Some(problem) = &self.status.problem {
             let whose = if self.status.is_revoked {

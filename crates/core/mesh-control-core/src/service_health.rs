@@ -134,11 +134,11 @@ pub fn is_gateway(row: &CheckServiceNode) -> bool {
     row.service.kind == kind::TERMINATING
 }
 
-/// True if load balancers use this endpoint only when no other endpoint is available. Either an
-/// operator has drained the endpoint, or it is a sidecar whose service instance is not in the
-/// catalog.
+/// True if load balancers use this endpoint only when no other endpoint is available. Such an
+/// endpoint has a health check whose id starts with `SERVICE_DRAIN_CHECK`.
 ///
-/// In both cases, the endpoint has a health check whose id starts with `SERVICE_DRAIN_CHECK`.
+/// It gets that check when an operator drains it. `join_instances` also adds the check to a sidecar
+/// whose service instance is not in the catalog, so that the sidecar is avoided in the same way.
 pub fn is_last_resort(row: &CheckServiceNode) -> bool {
     row.checks
         .iter()
@@ -196,8 +196,9 @@ fn inherit_checks_and_weights(sidecar: &mut CheckServiceNode, instance: &CheckSe
 /// Builds a synthetic health check for a sidecar whose service instance is not in the catalog. Load
 /// balancers recognize the prefix of the check's id, and use the sidecar only as a last resort.
 ///
-/// The check passes, so that a mistyped `DestinationServiceID` in the sidecars' registration cannot
-/// take a whole service down.
+/// The check's status is "passing", because the instance may be fine and the sidecar's
+/// `DestinationServiceID` merely mistyped. If all sidecars of a service had that typo, a failing
+/// check would leave the service without any usable endpoint.
 fn last_resort_mark(instance_id: &str) -> HealthCheck {
     HealthCheck {
         check_id: format!("{SERVICE_DRAIN_CHECK}{instance_id}"),

@@ -21,8 +21,8 @@ use crate::{Effect, FailoverRank};
 /// The fixed memory cost of a subscription's task and its blocking query. The query's result is
 /// counted separately.
 const SUBSCRIPTION_BYTES: usize = 6 << 10;
-/// How many copies of a query's result are assumed to be in memory, counting those that are queued
-/// for sending to the proxy.
+/// To estimate how much of the memory budget a subscription uses, the size of its query result is
+/// multiplied by this number. That allows for the copies that are queued for sending to the proxy.
 const READING_COPIES: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,7 +76,8 @@ pub enum Reading {
         instances: Instances,
         /// True if instances exist, but the token may not read any of them.
         is_hidden: bool,
-        /// The priority of these instances among the destinations to which the proxy can fail over.
+        /// The instances that this query has returned form one of the proxy's failover targets.
+        /// This says how far back that target belongs in the failover order, given their health.
         rank: FailoverRank,
         /// False if the instances' datacenter has no leader, so that it cannot record new failures.
         has_leader: bool,
@@ -113,7 +114,8 @@ pub(crate) struct Slot {
     /// The estimated memory use of the last query result (`reading`), including any copies of it
     /// that are queued for sending to the proxy.
     reading_bytes: usize,
-    /// True if `want` has asked for this subscription since the last `sweep`.
+    /// True if this subscription was needed for computing the proxy's configuration since the last
+    /// call of `sweep`. The next `sweep` stops the subscription if this is false.
     is_wanted: bool,
 }
 
@@ -173,14 +175,16 @@ impl Subscriptions {
             .sum()
     }
 
-    /// Returns the error of the first failed query that may leave the proxy's computed
-    /// configuration out of date.
+    /// Returns the error of the first failed query that is needed to compute the proxy's listeners,
+    /// routes and intentions. Queries for certificates and service instances are ignored, because
+    /// their results are sent to the proxy separately.
     pub fn plan_error(&self) -> Option<&ReadError> {
         for (Subscription { reader, topic }, slot) in self.slots.iter() {
             let Some(error) = &slot.error else { continue };
             // If the proxy's ACL token was revoked, the query for that token's permissions is
-            // denied. Do not return that error. After a revocation, the agent reads the proxy's
-            // intentions with the agent's own token, so the intentions stay up to date.
+            // denied. That denial is expected, and the revocation is reported separately. Returning
+            // it here would wrongly suggest that the proxy's intentions are outdated, although the
+            // agent keeps reading them with its own token.
             let is_revocation =
                 error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {
@@ -195,8 +199,8 @@ impl Slot {
     /// Replaces the subscription's result, and estimates its memory use.
     pub fn store(&mut self, reading: Reading) {
         self.reading_bytes = match &reading {
-            // Count the configuration entries in full, because a client agent keeps a separate copy
-            // of them for each proxy.
+            // A client agent does not share configuration entries between proxies, so their whole
+            // content counts towards this subscription's memory use.
             Reading::Entries(rows) => rows
                 .iter()
                 .map(|row| size_of::<EntryRow>() + row.bytes())

@@ -82,8 +82,9 @@ impl Coordinates {
         median
     }
 
-    /// Updates the offset that this node adds to its predictions, from the part of the `measured`
-    /// round-trip time that the distance to `other` does not explain.
+    /// A node predicts the round-trip time to another node from the distance between their
+    /// coordinates, plus a correction (`adjustment`). Updates this node's correction with the
+    /// round-trip time to `other` that has just been `measured`.
     fn update_adjustment(&mut self, other: &Coordinate, measured: f64) {
         self.residuals.rotate_right(1);
         // Record how far the measured round-trip time is from the plain distance between the two
@@ -91,8 +92,9 @@ impl Coordinates {
         // predictions. Do not use `predicted` here, because it already includes that offset, which
         // would then hide the very error that it is meant to correct.
         self.residuals[0] = measured - distance(&self.own, other);
-        // The adjustment is half of the average residual, because a prediction adds the adjustments
-        // of both nodes.
+        // `residuals` holds the recent differences between measured round-trip times and the
+        // distances between coordinates. This node corrects only half of the average difference,
+        // because the node at the other end adds its own `adjustment` to each estimate too.
         self.own.adjustment = self.residuals.iter().sum::<f64>() / (2 * RESIDUALS) as f64;
     }
 }
@@ -124,10 +126,10 @@ fn apply_force(own: &mut Coordinate, other: &Coordinate, force: f64, seed: u64) 
     let mut direction = difference(own, other);
     let separation = length(&direction);
     if separation > DISTANCE_MIN {
-        // In Vivaldi, a coordinate has a position and a height. The height models the delay that a
-        // node has to all destinations. The force changes the height too: it grows if the nodes are
-        // pushed apart, and shrinks if they are pulled together. The change is larger the more the
-        // two heights outweigh the distance between the positions.
+        // In Vivaldi, a coordinate consists of a position and a height. The height models the delay
+        // that a node has to all destinations. `force` is how far this node must move away from
+        // `other`, and it applies to both parts. The height changes in proportion to the two nodes'
+        // heights, relative to the distance between their positions.
         own.height =
             (own.height + (own.height + other.height) * force / separation).max(HEIGHT_MIN);
     } else {
@@ -182,7 +184,8 @@ fn is_plausible(coordinate: &Coordinate) -> bool {
 
 /// The largest fraction of a prediction error that a single measurement corrects.
 const CORRECTION_RATE: f64 = 0.25;
-/// The number of round trips that the adjustment averages.
+/// Each node corrects its estimates of round-trip times by the average error of its recent
+/// estimates. This is the number of measurements in that average.
 const RESIDUALS: usize = 20;
 /// The smallest meaningful distance, in seconds. Anything shorter is noise.
 const DISTANCE_MIN: f64 = 1e-6;

@@ -29,17 +29,19 @@ const FAILURE_REPORTS: u8 = 4;
 /// Consul agent could process the rejoin before the dead message.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How far `vouch_for` advances the Lamport clock before it announces that a member has rejoined.
+/// When a member has left and come back, other agents may still list it as left. `vouch_for`
+/// corrects that by broadcasting a join message in the member's name. It first advances the Lamport
+/// clock by this amount.
 ///
-/// Other agents may still list the member as left. Each of those agents stores a Lamport time for
-/// the departure, and ignores announcements that are not newer. Agents also raise the stored time
-/// whenever they merge member lists in a push/pull exchange. The announcement must therefore be far
-/// ahead to be accepted everywhere.
+/// An agent ignores the message unless its Lamport time is later than the one that the agent has
+/// stored for the departure. That stored time grows a little each time one agent copies the
+/// departure from another. So the message must be far ahead to be accepted everywhere.
 const VOUCH_AHEAD: u64 = 1024;
 
-/// Makes Consul's agents drop this node from their server lists, which they do only when a server
-/// fails. This node sends a few dead messages about itself, and then announces that it is alive
-/// with `tags`. If that sequence is already running, it starts over.
+/// Makes Consul's agents stop using this node as a server, for example during a migration back to
+/// Consul. They drop a server only when it fails, so this node sends a few dead messages about
+/// itself. It then announces that it is alive with `tags`, which must not mark it as a server. If
+/// that sequence is already running, it starts over.
 pub(crate) fn reappear(state: &mut State, tags: Tags) {
     state.local.absence = Some(FeignedFailure {
         tags,
@@ -48,9 +50,10 @@ pub(crate) fn reappear(state: &mut State, tags: Tags) {
     continue_absence(state);
 }
 
-/// Takes the next step while this node pretends to have failed, which it does so that Consul's
-/// agents stop using it as a server. Sends another dead message about this node or, after the last
-/// one, announces that it is alive with its new tags.
+/// A server pretends to fail when it wants Consul's agents to stop using it. This function takes
+/// the next step of that procedure. The first `FAILURE_REPORTS` steps each send a dead message
+/// about this node. The final step announces that the node is alive again, with tags that do not
+/// mark it as a server.
 pub(crate) fn continue_absence(state: &mut State) {
     let Some(FeignedFailure { tags, reports_left }) = state.local.absence.take() else {
         return;
@@ -104,8 +107,9 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
         return;
     }
     // Get a Lamport time for the leave message. The clock gives odd times to leave messages and
-    // even times to join messages. So when a leave and a join are about the same member, one of
-    // them is always the later one.
+    // even times to join messages, so that the two never tie. In a tie, each node would obey
+    // whichever message arrived first, and the nodes would disagree about whether the member has
+    // left.
     let is_leaving = true;
     let time = state.members.clock.advance(is_leaving);
     let intent = LeaveIntent {

@@ -23,7 +23,9 @@ pub struct ConsulEvent<'a> {
     pub node_filter: &'a str,
     pub service_filter: &'a str,
     pub tag_filter: &'a str,
-    /// True if the sender has also sent this event in Tribune's own format, for Tribune's agents.
+    /// A Tribune agent can send an event twice: in its own format for Tribune's agents, and in
+    /// Consul's format for Consul's agents. It then sets this flag in the second one. Tribune's
+    /// agents ignore an event with this flag, so that they do not handle it twice.
     pub is_copy: bool,
 }
 

@@ -4,7 +4,8 @@ use super::WireError;
 use super::msgpack::{Reader, Writer};
 
 pub(crate) const DIMENSIONS: usize = 8;
-/// The highest `error` of a coordinate, with which a new node starts.
+/// The upper limit of `Coordinate::error`. A new node starts with this value, because it has not
+/// measured anything yet.
 pub(crate) const ERROR_MAX: f64 = 1.5;
 /// The lowest `height` of a coordinate, in seconds.
 pub(crate) const HEIGHT_MIN: f64 = 1e-5;

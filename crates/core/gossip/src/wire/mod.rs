@@ -35,7 +35,9 @@ pub enum WireError {
     OtherKey,
 }
 
-/// The type bytes of the wrappers and stream messages that are not defined in [`message`].
+/// The first byte of a memberlist message gives its type. These are the types that [`message`] does
+/// not define. Some wrap other messages, for example to compress or encrypt them, and some are used
+/// only over TCP.
 mod tag {
     pub const PUSH_PULL: u8 = 6;
     pub const COMPOUND: u8 = 7;

@@ -324,10 +324,11 @@ impl<'a> Writer<'a> {
 /// The marker bytes of a MessagePack type whose values have a length.
 #[derive(Clone, Copy)]
 struct LengthMarkers {
-    /// The marker whose low bits hold the length, for lengths below `inline_limit`.
+    /// The first byte of a string, array or map that is shorter than `inline_limit`. The length is
+    /// stored in the low bits of this same byte.
     inline: u8,
     inline_limit: u8,
-    /// The marker that is followed by a 16-bit length.
+    /// The first byte of a string, array or map whose length is stored in the next two bytes.
     length_16: u8,
     /// The marker that is followed by a 32-bit length.
     length_32: u8,

@@ -151,7 +151,8 @@ pub const NODES_MAX: usize = 1 << 16;
 struct Header {
     is_join: bool,
     node_count: usize,
-    /// The number of raw bytes that end the message.
+    /// The length of the payload that follows the message's MessagePack values. The payload belongs
+    /// to serf, the protocol layer above this one.
     user_bytes: usize,
 }
 
@@ -181,8 +182,8 @@ pub struct MessageEnd {
     /// The number of bytes at the start of the TCP message that have already been parsed. Parsing
     /// resumes here when more bytes arrive.
     position: usize,
-    /// The number of MessagePack values that are still expected at `position`, not counting the
-    /// values that are nested in them.
+    /// How many more MessagePack values must be parsed to reach the end of the message. An array or
+    /// map counts as one value until its header has been read, and then its elements are added.
     pending_values: usize,
     /// The number of opaque bytes that end the message, after its MessagePack values: serf's data,
     /// or the ciphertext of an encrypted message.
@@ -203,7 +204,9 @@ impl MessageEnd {
         }
     }
 
-    /// Moves `position` as far as `bytes` allows. Fails with `Truncated` if the message goes on.
+    /// Continues to parse the TCP message in `bytes` from where the last call stopped, in order to
+    /// find its end. On success, `self.position` is the length of the message. Fails with
+    /// `Truncated` if more bytes are needed.
     fn advance(&mut self, bytes: &[u8]) -> Result<(), WireError> {
         let has_read_header = self.position > 0;
         if !has_read_header {
