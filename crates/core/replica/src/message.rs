@@ -41,13 +41,15 @@ pub enum MessageBody {
     /// A server's description of itself. The sender is usually that server, but may also be passing
     /// the message on.
     ///
-    /// Sending a server its own `Hello` asks it to reply with a fresh one. Older versions of
-    /// Tribune ignore that request.
+    /// If server A believes that server B belongs to another cluster, A's information may be
+    /// outdated. So A sends B's last `Hello` back to B, which makes B reply with a fresh one. Older
+    /// versions of Tribune do not reply.
     Hello(Box<Hello>),
-    /// Tells the receiver that the sender refuses to have it in the cluster. The receiver ignores
-    /// this message if it has restarted since, which it can tell from `process`.
+    /// Tells the receiver that the sender refuses to have it in the cluster.
     Refuse {
-        /// The random id that the refused server chose at startup, copied from its message.
+        /// The random id that the receiver chose at startup, copied from the message in which it
+        /// asked to take part in the cluster. If the receiver has restarted since, its id has
+        /// changed. It then ignores this refusal, whose reason may not apply any more.
         process: u64,
         why: Refusal,
     },
@@ -133,7 +135,9 @@ pub struct QueryRequest {
 /// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct QueryResponse {
-    /// Copied from [`QueryRequest::process`].
+    /// The random id of the server process that sent the query, copied from
+    /// [`QueryRequest::process`]. It lets a server ignore the answer to a query that it sent before
+    /// a restart.
     pub process: u64,
     /// Copied from [`QueryRequest::number`].
     pub number: u64,

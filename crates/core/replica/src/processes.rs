@@ -49,10 +49,12 @@ impl Process {
     }
 }
 
-/// A second process that claims the Raft id of an accepted one, from another address.
+/// This server accepts messages from only one process for each Raft id. A `Duplicate` is a second
+/// process that uses the same Raft id from another address.
 #[derive(Debug)]
 struct Duplicate {
-    /// When `hello` arrived.
+    /// The time at which the second process with the same Raft id introduced itself, by sending the
+    /// message in `hello`.
     since: Duration,
     hello: Hello,
 }
@@ -70,8 +72,12 @@ pub(crate) enum DuplicateVerdict {
 }
 
 impl Processes {
-    /// Records that a message has arrived from a server. Returns false if the message must be
-    /// ignored, because the sender's Raft id is taken by a different process.
+    /// Records that a message has arrived from the server with the Raft id `server`. `process` is
+    /// the random id that the sender chose at startup.
+    ///
+    /// Two processes can use the same Raft id, for example if a data directory was copied. The
+    /// process that was heard first keeps the id for as long as it sends messages. Returns false if
+    /// the sender is the other process, whose message must be ignored.
     pub fn hear(&mut self, server: u64, process: u64, now: Duration) -> bool {
         match self.accepted.get_mut(&server) {
             Some(current) if current.id == process => current.heard_at = now,

@@ -81,8 +81,8 @@ pub struct UrlReport {
     /// Why the routing table may be outdated or incomplete, or why a TLS handshake may fail.
     pub problems: Vec<String>,
     pub explanation: Explanation,
-    /// Why the request would fail even though the routing table allows it. Empty if no such reason
-    /// is known.
+    /// Why a request for the URL in this report would fail, even though a route accepts it. Empty
+    /// if no such reason is known.
     pub obstacle: String,
     /// The certificate for the request's host, if the request uses TLS.
     pub certificate: Option<CertificateRow>,
@@ -107,7 +107,8 @@ impl UrlReport {
             && self.instances().any(is_ejected)
     }
 
-    /// True if the instance gets requests, either normally or as a last resort.
+    /// True if the load balancer sends requests to `instance`. An instance that was ejected after
+    /// failures normally gets none, but it does if no working instance is left.
     pub fn is_used(&self, instance: &BalancedInstance) -> bool {
         if is_in_rotation(instance) {
             return true;

@@ -16,9 +16,9 @@ use tribune_state::{Command, View};
 /// since its last entry is never counted. Regular no-op entries ensure that at most an hour goes
 /// uncounted.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
-/// How long an idle leader waits before it writes a no-op entry that is needed soon, for example to
-/// clear an expired lock delay. Any entry will do, so the wait gives an ordinary write the chance
-/// to come first.
+/// How long an idle leader waits before it writes an urgent no-op entry. For example, an expired
+/// lock delay is removed from the state only when the next log entry is applied, so an entry is
+/// needed soon. Any entry will do, so the wait gives an ordinary write the chance to come first.
 const URGENT_ENTRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Tracks how long the log has gone without a new entry.
@@ -51,11 +51,14 @@ impl IdleLog {
         }
         let age_clock = view.system().age_clock.as_ref()?;
         let is_urgent = match age_clock.running_ms_at(wall_ms) {
-            // An expired lock delay stays in the state until the next log entry is applied. Write
-            // one soon, or a server that restarts would enforce the delay again.
+            // An expired lock delay is removed from the state only when the next log entry is
+            // applied. Until then, a server that restarts would load the lock delay from its state
+            // and enforce it again. So a log entry is needed soon if any lock delay has expired.
             Some(running_ms) => view.sessions().lock_delays.has_any_ended(running_ms),
-            // The clock that measures the age of data stops at an election, until the next command
-            // is written to the log. Write one soon to restart it.
+            // `age_clock` measures the cluster's running time by adding up the time between the
+            // timestamps of log entries. It has no reading right after an election, because it does
+            // not trust two leaders' wall clocks to agree. The next log entry starts it again, so
+            // write one soon.
             None => true,
         };
         let idle_max = if is_urgent {

@@ -14,8 +14,9 @@ use super::node_reconciliation::KnownAgent;
 use crate::message::ANSWER_BYTES_MAX;
 use crate::request_types::TokenReports;
 
-/// The memory for the token reports of all agents. An agent whose report is evicted is listed as
-/// missing.
+/// Each agent reports to the leader which ACL tokens it uses. This is the memory limit for storing
+/// those reports. If a report is evicted to make room, the leader treats its agent as if it had
+/// never reported.
 const TOKEN_REPORTS_BYTES_MAX: usize = 64 << 20;
 /// The space for agents' names in a `TokenReports` response. The rest of the response is for the
 /// hashes of the tokens that agents use.
@@ -36,14 +37,16 @@ pub(crate) struct ReportedTokens {
 struct TokenReport {
     /// The name of the agent's node, in lower case.
     node: NodeName,
-    /// The leader asks the agents in numbered rounds which ACL tokens they use. This is the round
-    /// in which this agent's report arrived. The report is outdated once a later round has begun.
+    /// The value of `ReportedTokens::round` when this report arrived. That counter rises whenever a
+    /// restore of a backup asks all agents to report their ACL tokens again. A report with a lower
+    /// value than the counter is therefore outdated.
     round: u64,
     fingerprints: Vec<u64>,
 }
 
 impl ReportedTokens {
-    /// Stores an agent's report in place of its previous one.
+    /// Stores the hashes of the ACL tokens that the agent of `node` says it uses. They replace the
+    /// hashes that this agent reported before.
     pub fn keep(&mut self, node: &NodeName, fingerprints: &[u64]) {
         // The name counts twice, because it is both the key and a field of the report.
         let bytes = size_of::<(NodeName, TokenReport)>()
@@ -76,9 +79,12 @@ impl ReportedTokens {
         reported.collect_set().into_iter().take(count_max).collect()
     }
 
-    /// Returns the hashes of the ACL tokens that agents use, and lists those of `agents` that have
-    /// not reported their tokens since the leader last asked. That list is cut off at
-    /// `NAMES_BYTES_MAX`, so it may be incomplete.
+    /// Returns the hashes of the ACL tokens that agents use, so that restoring a backup can keep
+    /// those tokens.
+    ///
+    /// A restore first asks all agents to report their tokens again. The result also names each of
+    /// `agents` that has not answered yet, and whose tokens may therefore be missing. This list of
+    /// names is cut off at `NAMES_BYTES_MAX`.
     pub fn reports(&self, agents: Vec<KnownAgent>) -> TokenReports {
         let round_by_node: SortedMap<_, _> = self
             .latest
@@ -90,8 +96,9 @@ impl ReportedTokens {
         let mut missing_bytes = 0;
         for agent in agents {
             let last_round = round_by_node.get(&agent.name.folded());
-            // If the agent has left the pool, an earlier report is good enough, because its tokens
-            // cannot have changed. Without any report, its tokens are still unknown.
+            // An agent's list of ACL tokens is up to date if it arrived after the leader last asked
+            // all agents for their lists, that is, in `self.round`. For an agent that has left the
+            // gossip pool, a list of any age will do, because its tokens cannot have changed since.
             let is_up_to_date =
                 last_round.is_some_and(|round| *round == self.round || agent.has_left);
             if is_up_to_date {

@@ -11,7 +11,8 @@ use tribune_state::coordinate::CoordinateRow;
 /// but one log entry per second costs little.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The maximum number of nodes in a batch. Updates of further nodes are dropped.
+/// The maximum number of nodes whose new network coordinates can wait in memory to be written to
+/// the log. At this limit, the leader drops coordinates from any further node.
 const PENDING_MAX: usize = 4096;
 
 /// The maximum number of updates in one log entry. An update takes at most 620 bytes including its

@@ -128,8 +128,9 @@ fn copy_frees_space(command: &CopyCommand) -> bool {
             .changes
             .iter()
             .any(|change| matches!(change, RowChange::Put(..) | RowChange::Merge(..))),
-        // A primary datacenter with a full disk must still be able to make another datacenter the
-        // primary, and to delete an intention.
+        // A nearly full disk must not keep an operator from making another datacenter the primary
+        // (`SetOwnership`). `DeleteIntention` is allowed because it carries out a client's delete,
+        // and deletes are admitted while space is low.
         CopyCommand::SetOwnership(_) | CopyCommand::DeleteIntention(_) => true,
         _ => false,
     }
@@ -141,7 +142,9 @@ fn op_frees_space(op: &TxnOp) -> bool {
         TxnOp::Node(verb, _) | TxnOp::Service(verb, ..) | TxnOp::Check(verb, _) => {
             matches!(verb, Verb::Delete | Verb::DeleteCas)
         }
-        // An operation that is already refused writes nothing.
+        // `TxnOp::Refused` is a placeholder for an operation that was found to be unacceptable
+        // before the transaction ran. It only produces an error message and stores nothing, so
+        // there is no reason to block it on a nearly full disk.
         TxnOp::Refused(_) => true,
     }
 }

@@ -9,9 +9,13 @@ use tribune_state::{Outcome, Refusal};
 
 use crate::consensus::members::Members;
 
-/// Returns the answer to a leave request that must not reach the log, or `None` if it may. A
-/// request is stopped if the cluster needs the server for its majority, or if it would force out a
-/// server that is still running. `running` is empty until the leader knows who is running.
+/// Checks a request to remove the server `raft_id` from the cluster. Returns `None` if the leader
+/// may write the request to the log. Otherwise returns the negative reply for the client. That
+/// happens if the cluster needs the server for its majority, or if the request would force out a
+/// server that is still running.
+///
+/// `running` holds the Raft ids of the running servers. It is empty while a new leader does not
+/// know them yet. Nothing can be checked then, so the result is `None`.
 pub(crate) fn answer(
     members: &Members,
     running: &BTreeSet<u64>,

@@ -63,7 +63,8 @@ pub(crate) struct Leader {
     pub pool: PoolNodes,
     /// Decides when the markers of deleted keys are old enough to be removed.
     tombstones: Tombstones,
-    /// Tracks how long the log has gone without a new entry. The first entry of a term resets it.
+    /// Decides when an idle leader writes a no-op entry. The cluster measures its running time by
+    /// the timestamps of log entries, so it needs an entry now and then.
     idle_log: IdleLog,
     /// Keeps this server registered in the catalog.
     registration: OwnRegistration,
@@ -160,17 +161,15 @@ impl Leader {
         }
         self.refused_writes = !accepts_writes;
 
-        // Collect the periodic commands that are due. Two conditions decide which kinds are
-        // allowed:
+        // Collect the leader's periodic commands that are due. Two conditions hold some of them
+        // back:
         //
-        // - A command that changes data for clients, such as ending an expired session, is proposed
-        //   only while the cluster accepts writes. This server's own registration in the catalog is
-        //   exempt.
-        // - A command that only adds data, and that can wait, is proposed only while the disk has
-        //   ample space.
+        // - Ending expired sessions and storing network coordinates change the data of clients, so
+        //   both wait while the cluster refuses writes.
+        // - Storing network coordinates, registering this server in the catalog and writing no-op
+        //   entries use disk space and can be postponed, so they wait while space is low.
         //
-        // Commands that clean up old data, or that cancel a stalled restore, are proposed
-        // regardless.
+        // Commands that clean up old data, or that cancel a stalled restore, are always proposed.
         let has_ample_space = disk_space == DiskSpace::Ample;
         let mut commands = Vec::new();
         if accepts_writes {
@@ -234,7 +233,9 @@ impl Leader {
         self.pool.begin(now);
     }
 
-    /// Updates deadlines and tasks after changes of the state.
+    /// Reacts to the changes that newly applied log entries have made. Starts the TTL timers of new
+    /// sessions, and drops those of ended sessions. Also arranges for changed catalog nodes to be
+    /// compared with the gossip pool.
     pub fn apply_events(&mut self, now: Duration, view: &View, events: &[Event]) {
         self.state.apply_events(now, view, events);
         if events.contains(&Event::Restored) {
@@ -319,7 +320,9 @@ pub(crate) struct LeaderState {
     pub registered_through: u64,
     /// The index of the last entry with which this leader finished a restore.
     pub restored_through: u64,
-    /// Writes the built-in ACL rows, removes expired tokens, and counts the use of rules.
+    /// The leader's tasks for access control. They create the built-in ACL objects and remove
+    /// expired tokens. They also hold the agents' statistics on which ACL rules each token has
+    /// used.
     pub acl: acl::AclTasks,
     /// The fingerprints of the tokens that each agent has reported.
     pub tokens: agent_tokens::ReportedTokens,

@@ -31,7 +31,8 @@ pub type PoolMembers = BTreeMap<NodeName, PoolMember>;
 /// An agent in the gossip pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolMember {
-    /// The name of the agent's node, in the agent's own spelling.
+    /// The name of the agent's node, capitalized as the agent announces it. Maps of nodes use the
+    /// lower-case form of this name as their key.
     pub name: NodeName,
     /// The id of the agent's node. It is empty if the agent does not announce one.
     pub node_id: String,
@@ -55,9 +56,10 @@ pub struct PoolMember {
     /// reacts to the tag by refusing writes, which keeps the data from being split between two
     /// clusters.
     pub has_met_servers: bool,
-    /// True if the agent has the tag [`crate::agents::ASKS_FOR_STANDBY`]. A server that was started
-    /// with `start_in_standby` sets it, to ask that its new cluster refuse writes for the time
-    /// being.
+    /// True if the agent is a server that is configured with `start_in_standby`, and announces that
+    /// with the gossip tag [`crate::agents::ASKS_FOR_STANDBY`]. If the server's cluster is brand
+    /// new, the leader then makes the cluster refuse writes until an operator enables them. This is
+    /// used in a migration from Consul.
     pub asks_for_standby: bool,
 }
 
@@ -99,9 +101,13 @@ pub(crate) struct KnownAgent {
 /// with them.
 #[derive(Debug, Default)]
 pub(crate) struct PoolNodes {
-    /// The members that can make this cluster refuse writes: Consul's servers, and Tribune servers
-    /// that request it with a gossip tag. The leader consults them on every write, so they have
-    /// this short list of their own.
+    /// A cluster may have to refuse writes during a migration from Consul, or if another cluster
+    /// may hold the datacenter's real data. This lists the gossip members that indicate either
+    /// situation: Consul servers, and Tribune servers that have seen another cluster or are
+    /// configured with `start_in_standby`.
+    ///
+    /// They are also in `members`. The leader checks them on every write, and this short list saves
+    /// it from scanning the whole pool.
     standby_causes: Vec<PoolMember>,
     members: PoolMembers,
     /// True once `members` is known to contain every member of the pool.
@@ -116,19 +122,23 @@ pub(crate) struct PoolNodes {
     /// True if this server was started after a long downtime and has not been the leader since. The
     /// catalog may then still show the nodes as they were before the downtime.
     pub may_have_stale_catalog: bool,
-    /// The time of an extra, early comparison of the catalog with the gossip pool. It is set only
-    /// after a long downtime, when the catalog may be stale.
+    /// If this server becomes the leader after it has been down for a long time, the catalog may
+    /// show dead nodes as healthy. The leader then looks for nodes that are missing from the gossip
+    /// pool at this time, without waiting for the periodic comparison at `compare_at`.
     early_compare_at: Option<Duration>,
     /// The log index of the leader's last own proposal. The catalog is not compared with the gossip
     /// pool again until that entry has been applied.
     written_through: u64,
-    /// Nodes that were just registered in the catalog although gossip contradicts that: the agent
-    /// has left, or it is a server with a different node id. The agent may have just returned or
-    /// been replaced, so gossip gets a moment to catch up before the node is corrected.
+    /// Nodes that were just registered in the catalog, although gossip says that their agent has
+    /// left, or gives their server another node id than the catalog does. Gossip may simply be late
+    /// in noticing that the agent has returned or been replaced. So the leader waits a moment
+    /// before it changes the catalog to match gossip.
     ///
-    /// The value is the time at which to check the node again. It is `None` until `tick` sets it.
+    /// The value is the time at which that wait ends. It is `None` until `tick` sets it.
     returning: SortedMap<NodeName, Option<Duration>>,
-    /// True once no node in the catalog carries an earlier name of this datacenter.
+    /// Each catalog node stores the name of its datacenter. If an operator renames the datacenter,
+    /// the leader rewrites those nodes in batches. This is true once no node with an old name is
+    /// left.
     is_datacenter_current: bool,
 }
 
@@ -182,9 +192,10 @@ impl PoolNodes {
         self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
         self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
-        // `tick` does nothing until the log has been applied up to `written_through`, the index of
-        // this leader's last proposal. Set that index to 0, because a proposal from an earlier term
-        // may have been lost, and `tick` must not wait for it.
+        // `tick` compares the catalog with the gossip pool, and needs the catalog to include this
+        // leader's own changes. So it waits until the log is applied up to `written_through`, the
+        // index of the leader's last proposal. Reset that index, because a proposal from an earlier
+        // term may have been lost, and `tick` must not wait for it.
         self.written_through = 0;
         self.is_datacenter_current = false;
     }
@@ -212,7 +223,8 @@ impl PoolNodes {
             })
     }
 
-    /// All agents in the pool, including other clusters' agents.
+    /// Returns all agents in the gossip pool. Several clusters can share one pool, so some of the
+    /// agents may belong to another cluster.
     pub fn members(&self) -> &PoolMembers {
         &self.members
     }
@@ -299,7 +311,9 @@ impl PoolNodes {
             let Some(member) = self.member(view, &name) else {
                 continue;
             };
-            // The commands are discarded, so the datacenter in them does not matter.
+            // `commands_for_member` returns the commands that would make the catalog match what
+            // gossip says about `member`. It is called here only to see whether any are needed.
+            // They are never applied, so any datacenter name will do.
             let any_datacenter = "";
             let agrees_with_pool = commands_for_member(view, member, any_datacenter).is_empty();
             if agrees_with_pool {
@@ -343,8 +357,9 @@ impl PoolNodes {
                 break;
             };
             match self.member(view, &name) {
-                // Gossip shows this leader as having left while it shuts down. Keep its node,
-                // because reads expect to find the leader in the catalog.
+                // This is the leader's own node. A server leaves the gossip pool while it shuts
+                // down, but may still be leading at that point. Do not deregister the node, or
+                // clients would see a catalog that lacks the current leader.
                 Some(member)
                     if member.status == PoolStatus::Left && name == own_node.node.folded() => {}
                 Some(member) => {
@@ -359,7 +374,9 @@ impl PoolNodes {
         Some(Command::Catalog(CatalogCommand::Batch(commands)))
     }
 
-    /// Queues the nodes that should now be compared with the gossip pool.
+    /// The leader compares each node in `queue` with the gossip pool, and corrects the catalog if
+    /// they differ. This function refills `queue`. It adds all nodes once per `COMPARE_INTERVAL`,
+    /// and adds particular nodes when a check that was scheduled for them is due.
     fn queue_due_nodes(&mut self, now: Duration, view: &View) {
         if self.early_compare_at.is_some_and(|at| at <= now) {
             self.early_compare_at = None;
@@ -394,11 +411,13 @@ impl PoolNodes {
 
 /// Returns the lower-case names of the healthy nodes that have no sessions.
 ///
-/// Shortly after a long outage, the leader checks whether the agents of these nodes have rejoined
-/// the gossip pool, and marks the missing ones as failed. An agent may just be slow to rejoin, so
-/// the check is limited to nodes for which a false alarm does no lasting harm. If it covered a node
-/// with sessions, that node would lose them. If it covered a node that is already marked as failed,
-/// that node would be deregistered.
+/// After a long outage, the catalog may show dead nodes as healthy. So the leader soon checks
+/// whether the agents of the returned nodes have rejoined the gossip pool, and marks the missing
+/// ones as failed.
+///
+/// An agent may just be slow to rejoin, so nodes for which a false alarm would do lasting harm are
+/// left out. A node with sessions would lose them. A node that is already marked as failed would be
+/// deregistered, because that is what the leader does with a failed node whose agent is missing.
 fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
     let with_sessions = view
         .sessions()
@@ -483,10 +502,12 @@ fn register_member(member: &PoolMember, datacenter: &str, replaces_node: bool) -
         node: member.name.clone(),
         address: member.address.to_string(),
         datacenter: datacenter.to_owned(),
-        // `meta: None` marks a node that the leader has created from gossip, and whose own agent
-        // has not registered it yet. Anyone who knows the shared `auto_encrypt.token` may obtain an
-        // ACL token for a node with that mark. If this node takes the place of one that is already
-        // in the catalog, that must not be possible, so store an empty map instead of `None`.
+        // `meta: None` marks a node that the leader has created from gossip, and that its own agent
+        // has not registered yet. Anyone who knows the shared `auto_encrypt.token` may obtain an
+        // ACL token for a node with that mark.
+        //
+        // If the new node replaces an existing one, store an empty map instead. Otherwise anyone
+        // with the shared token could obtain an ACL token for a node that is already in use.
         meta: replaces_node.then(Default::default),
         ..NodeRow::default()
     };
@@ -571,8 +592,12 @@ fn set_health(
 /// stays passing, because a warning would take all services of the node out of use.
 const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
 
-/// Returns the command that writes a node's `serfHealth` check. It also creates the node if that
-/// does not exist. An existing node is left as it is, because its agent writes its fields.
+/// Returns a command that writes the `serfHealth` check of `node`, and creates the node if it is
+/// not in the catalog. If the node exists, only the check is written, because the node's own agent
+/// maintains its fields.
+///
+/// `certificate_end` is the day on which one of the agent's certificates expires, if that is soon.
+/// It is added to the output of the check.
 fn register(node: NodeRow, is_alive: bool, certificate_end: Option<&str>) -> CatalogCommand {
     let mut check = serf_health(node.node.clone(), is_alive);
     if let Some(day) = certificate_end {

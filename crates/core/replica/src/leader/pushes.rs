@@ -37,15 +37,18 @@ const REPORT_BYTES_MAX: usize = 512 << 10;
 /// Above half of this limit, the leader stores new reports without the list of clients. Above three
 /// quarters, it also leaves out the name, the hash and the error message of each sync.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
-/// The size at which a list with data of many nodes is cut off. It applies to a page of the nodes'
-/// sync statuses, and to a log entry that records which key prefixes each node syncs.
+/// The approximate size limit for two lists that can cover many nodes. One is a page of the nodes'
+/// reports on the KV keys that they sync to files. The other is a log entry that records which key
+/// prefixes each node syncs. Nodes that do not fit go into the next page or log entry.
 const PAGE_BYTES: usize = 256 << 10;
 /// If the leader's command to advance or stop a staged rollout has not taken effect after this
 /// time, the leader proposes it again.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-/// During a staged rollout of new key values, each node that has received the values must prove
-/// that it is still alive by sending a status report. If the nodes report twice a second, the
-/// leader waits at least this long for such a report before it stops the rollout.
+/// A staged rollout delivers new key values to more nodes in each step. Each node that has the
+/// values must prove that it is still alive by sending a status report, or the leader stops the
+/// rollout. This is the minimum time that the leader waits for the report, if the rollout has
+/// reached at most `QUICK_NODES_MAX` nodes. In a larger rollout the nodes report less often, so the
+/// leader waits longer.
 const QUICK_REPORT_WAIT: Duration = Duration::from_secs(1);
 
 /// While a staged rollout of new key values has reached at most this many nodes, those nodes report
@@ -103,15 +106,17 @@ enum Verdict {
 }
 
 impl Pushes {
-    /// Stores a node's status report, which says which version of the KV keys it has synced to its
-    /// files.
+    /// Stores a node's status report, which says which version of the KV keys the node has synced
+    /// to its files.
     ///
     /// Returns false if the node should report again soon, for one of these reasons:
     ///
     /// - The report could not be stored.
-    /// - The replicated state does not list the node's key prefixes yet.
-    /// - The node has received new values in a gradual rollout, and the leader is checking that it
-    ///   stays alive.
+    /// - The leader records in the replicated state which key prefixes each node syncs, and this
+    ///   node's record is not up to date yet. Each further report makes the leader retry that
+    ///   write.
+    /// - The node has received new values in a staged rollout, and must keep showing that it is
+    ///   alive.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
         let earlier = self.reports.remove(&node);
@@ -170,9 +175,12 @@ impl Pushes {
         kept
     }
 
-    /// Returns one page of the nodes' status reports, reduced to the file syncs and key watches
-    /// that concern `prefix`. The page starts after the node `after`. If the page is full, the
-    /// second value is the `after` to pass for the next page.
+    /// Each node reports to the leader which KV keys it syncs to local files, and which keys its
+    /// clients watch. This returns one page of those reports, leaving out everything that does not
+    /// concern the keys under `prefix`.
+    ///
+    /// The page starts after the node `after`. If the page is full, the second value is the `after`
+    /// to pass for the next page.
     pub fn page(
         &self,
         now: Duration,
@@ -332,12 +340,13 @@ impl Pushes {
         let followers = rollout.followers(view.catalog(), view.pushes());
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        // Work out when the nodes' time limit for applying the new key values begins. Normally it
-        // begins with the current step, when the values are released to the next group of nodes.
+        // The nodes have `timeout` to apply the new key values of this rollout. That time normally
+        // starts with the current step, when the values are released to the next group of nodes.
         //
-        // Once all nodes have applied the values, the leader observes the nodes for the duration
-        // `hold`. A node may then report that it lacks the values after all. Its time limit begins
-        // when the observation period ends.
+        // Once all nodes have applied the values, the leader observes them for the duration `hold`.
+        // If a node turns out to lack the values after that point, its time starts at the end of
+        // the observation. Measured from the start of the step, the node's time might already be
+        // up.
         let timeout_start = match times.all_applied_at {
             Some(all_applied_at) => all_applied_at + hold,
             None => times.began_at,
@@ -362,9 +371,10 @@ impl Pushes {
             return Some(Verdict::Stop(reason));
         }
 
-        // The new key values may have crashed a node, and gossip needs several seconds to notice
-        // that. So before the values go to more nodes, each node that already has them must prove
-        // that it is alive, by sending a status report after the time `hold_end`.
+        // This rollout has delivered new KV values to some nodes, and the leader has observed those
+        // nodes until `hold_end`. The values may have crashed a node, which gossip needs several
+        // seconds to notice. So before the values go to more nodes, each node that has them must
+        // prove that it is alive, by sending a status report after `hold_end`.
         let mut witnesses = rollout.witnesses.keys();
         let Some(silent) = witnesses.find(|node| !self.has_reported_since(node, hold_end)) else {
             return Some(Verdict::Pass);
@@ -457,9 +467,10 @@ fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
         .collect_set()
 }
 
-/// True if the nodes that have received new key values from this staged rollout should send their
-/// status to the leader twice a second, instead of every `REPORT_INTERVAL`. They only do so while
-/// there are at most `QUICK_NODES_MAX` of them.
+/// True if the nodes that have received new key values from this staged rollout should report to
+/// the leader twice a second, instead of every `REPORT_INTERVAL`. The rollout advances only after
+/// each of those nodes has reported, so frequent reports speed it up. They also load the leader, so
+/// they are used for at most `QUICK_NODES_MAX` nodes.
 fn has_quick_reports(rollout: &Rollout) -> bool {
     rollout.witnesses.len() <= QUICK_NODES_MAX
 }

@@ -38,15 +38,12 @@ impl OwnRegistration {
             .map(|registration| &registration.node)
     }
 
-    /// Returns a command that registers the leader in the catalog again, if a client has removed
-    /// its `consul` service or one of its checks. Without the `serfHealth` check, nobody could
-    /// create a session on this node.
+    /// Checks whether a client has removed the leader's `consul` service or one of its checks from
+    /// the catalog. If so, returns a command that registers them again. Without the `serfHealth`
+    /// check, for example, nobody could create a session on the leader's node.
     ///
-    /// If the node itself still exists, it is left unchanged, because this server's agent keeps it
-    /// up to date.
-    ///
-    /// Only the leader calls this function. It notices a service or check that is missing, but not
-    /// one whose fields were changed. To correct changed fields, use `own_registration`.
+    /// The command also recreates the node if that is missing. It does not overwrite an existing
+    /// node, because this server's agent keeps the node's fields up to date.
     pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
         if now < self.checked_at + CHECK_INTERVAL {
             return None;

@@ -22,7 +22,8 @@ const UNASKED_TIME_MAX: Duration = Duration::from_secs(2);
 /// agents. Write requests have a separate limit of the same size. Further requests are ignored,
 /// which is harmless because their callers keep retrying.
 const REQUESTS_MAX: usize = 32;
-/// The maximum size of a relayed request, which contains only a few names and a reason.
+/// The maximum size of a request that the leader passes on from a client to the agent of another
+/// node. These requests, such as one to turn on maintenance mode, are small.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// The HTTP status for a request that exceeds `REQUEST_BYTES_MAX`.
 const STATUS_TOO_LARGE: u16 = 413;

@@ -78,12 +78,13 @@ impl SessionTtl {
         if risk.has_unknown_node_id {
             // The write at `index` registers a node under an id that is not in the catalog yet. An
             // earlier write, which is still unapplied, may give the same id to a node with another
-            // name. Registering a known id under a new name renames the node, and renaming a node
-            // ends its sessions.
+            // name. The write at `index` would then rename that node, and renaming a node ends its
+            // sessions.
             //
-            // The leader cannot tell which node would be renamed. So take all sessions that earlier
-            // unapplied writes have put at risk, and keep them at risk until the write at `index`
-            // is applied.
+            // `at_risk` lists the sessions that unapplied writes may end. It already includes that
+            // node's sessions, because giving a node a new id adds them. The leader cannot tell
+            // which ones they are, so keep all listed sessions in `at_risk` until the write at
+            // `index` is applied.
             self.at_risk
                 .retain(|_, earlier_index| *earlier_index > applied);
             for earlier_index in self.at_risk.values_mut() {
@@ -94,7 +95,9 @@ impl SessionTtl {
             .extend(risk.sessions.into_iter().map(|id| (id, index)));
     }
 
-    /// Records that the log contains a write that creates a session.
+    /// Records that the log entry at `index` creates the session `id`, and is not applied on this
+    /// leader yet. The client may already have learned of the session from a faster follower. This
+    /// record keeps the leader from rejecting the client's renewal as one for an unknown session.
     pub fn note_beginning(&mut self, id: SessionId, index: u64) {
         self.beginning.insert(id, index);
     }

@@ -129,7 +129,8 @@ impl Writes {
         !self.proposals.queue_is_empty()
     }
 
-    /// Removes the oldest answer, and returns it.
+    /// Removes and returns the oldest result of a write that has yet to be sent to the client or
+    /// server that requested the write.
     pub fn next_answer(&mut self) -> Option<WriteAnswer> {
         let answer = self.answers.pop_front()?;
         if self.answers.is_empty() {
@@ -170,8 +171,10 @@ impl Writes {
     ) -> Result<(), ClusterError> {
         let space_check = self.disk_space.admits(&write.command);
         let has_space = space_check.is_ok();
-        // A write for which the disk has no space is normally refused. While another server is
-        // about to become the leader, it is queued for that server instead.
+        // A write for which this leader's disk has no space is normally refused. But a leader that
+        // is short of space tries to hand the leadership to another server, whose disk may have
+        // room. While that handover is expected, queue the write so that the next leader can carry
+        // it out.
         let expects_takeover = context.now < self.takeover_until;
         if !expects_takeover {
             space_check?;
@@ -369,9 +372,11 @@ impl Writes {
         });
     }
 
-    /// Records the free disk space, and refuses the queued writes that do not fit. Before
-    /// `takeover_until`, they stay queued instead, because another server is about to become the
-    /// leader and may have room for them.
+    /// Records the free disk space, and refuses the queued writes for which there is no room.
+    ///
+    /// A leader that is short of space tries to hand the leadership to another server, whose disk
+    /// may have room. So until `takeover_until`, the writes stay queued for the next leader
+    /// instead.
     pub fn set_disk_space(
         &mut self,
         disk_space: DiskSpace,
@@ -502,9 +507,11 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
 /// standby, whether it finishes a restore, and which sessions it creates or might destroy.
 fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
     let stored_sessions = context.apply.view().sessions();
-    // `Finish` completes the restore of a backup, so remember its log index. A restore can also
-    // destroy sessions, which the `_` arm of the `match` below records. If `Finish` had its own arm
-    // in that `match`, it would skip the `_` arm.
+    // `Finish` completes the restore of a backup. Remember its log index, because the leader holds
+    // back new writes until the restored state is applied.
+    //
+    // This is not an arm of the `match` below, because `Finish` must also reach the `_` arm. That
+    // arm records which sessions a command may end, and a restore may end any of them.
     if let Command::Backup(BackupCommand::Finish { .. }) = command {
         context.leader_state.restored_through = context.consensus.last_index();
     }
@@ -522,7 +529,9 @@ fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
         Command::Session(SessionCommand::Destroy(id)) if stored_sessions.get(*id).is_some() => {
             context.leader_state.sessions.note_ending(*id);
         }
-        // The session is not in the state, but the entry that creates it may be in the log.
+        // The session to destroy is not in the state, but an unapplied log entry may be about to
+        // create it. The leader accepts renewals of a session that is about to be created, so make
+        // it stop doing that for this one.
         Command::Session(SessionCommand::Destroy(id)) => {
             context.leader_state.sessions.cancel_beginning(*id);
         }

@@ -48,8 +48,11 @@ fn cluster_discovery<'a>(
 }
 
 /// Returns the cluster that this server wants to belong to. For a new server that is still copying
-/// a leader's data, this is that leader's cluster. Announcing it keeps other clusters from adding
-/// the server too.
+/// a leader's data, this is that leader's cluster.
+///
+/// The server announces the result in its `Hello` messages. A gossip pool can contain several
+/// clusters, and the announcement keeps the leaders of the others from adding this server as a
+/// member.
 pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster {
     if let Some(discovery) = cluster_discovery(replica, members) {
         return discovery.wanted_cluster();
@@ -62,10 +65,9 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
             is_joining: false,
         };
     }
-    // This server has begun to join or form a cluster, but its state has no cluster id yet, so it
-    // takes the id from other servers. `is_joining` is false below because that flag refers to
-    // joining the gossip pool. Setting it would keep this server from sending the `Hello` messages
-    // that announce the id.
+    // This server has begun to join or form a cluster, but the cluster's id has not reached its
+    // state through Raft yet. Use the id that the leader or the voters announce, so that this
+    // server can already tell others which cluster it belongs to.
     let leader = replica.log.consensus.leader();
     let now = replica.clock.now();
     let id = replica.membership.cluster_to_name(leader, members, now);
@@ -210,10 +212,13 @@ fn knows_larger_cluster(replica: &ReplicaState) -> bool {
 
 /// True if a user has stored anything in the cluster. Data that Tribune writes by itself does not
 /// count: the agents' nodes and `serfHealth` checks, the service of each server, and the initial
-/// settings. Configuration entries are not examined here.
+/// settings.
+///
+/// The caller must check configuration entries separately, because the state alone does not show
+/// whether a user or the server's configuration created them.
 ///
 /// `moving_server` is the Raft id of a server that is about to move to another cluster. Its
-/// services and checks do not count either, because its agent will register them there.
+/// services and checks do not count, because its agent will register them there.
 fn has_user_data(view: &View, moving_server: Option<u64>) -> bool {
     !view.kv().is_empty()
         || view.kv().oldest_tombstone().is_some()
@@ -238,8 +243,11 @@ fn has_operator_feature_gate(view: &View) -> bool {
     gates.any(|gate| gate.source == GateSource::Operator)
 }
 
-/// True if a user has registered a node, service or check, other than on the node of the server
-/// with the Raft id `moving_server`.
+/// True if a user has registered a node, service or check in the catalog.
+///
+/// `moving_server` is the Raft id of a server that is about to abandon this cluster and join
+/// another. Its node is skipped, because its agent will register the same services and checks in
+/// the other cluster, so they are not lost.
 fn has_user_registration(view: &View, moving_server: Option<u64>) -> bool {
     let catalog = view.catalog();
     let moving_node = moving_server
@@ -254,8 +262,8 @@ fn is_automatic_node(view: &View, node: &NodeName) -> bool {
     let catalog = view.catalog();
     let is_server = view.servers().any(|row| row.name == *node);
     let mut checks = catalog.checks_on(node).peekable();
-    // Tribune registers every client agent's node with a `serfHealth` check. So a node that has no
-    // checks and is not a server must have been registered by a user.
+    // When Tribune registers a client agent's node, it always adds a `serfHealth` check. So a node
+    // that has no checks and is not a server was not registered automatically, but by a user.
     if !is_server && checks.peek().is_none() {
         return false;
     }
@@ -271,8 +279,11 @@ fn has_prepared_queries(view: &View) -> bool {
 }
 
 /// Stops this server if its own cluster is new and holds no user data, while the gossip pool
-/// contains an established cluster. This happens when the server that bootstrapped the established
-/// cluster loses its disk, and restarts without knowing the other servers.
+/// contains an established cluster.
+///
+/// This happens if this server is configured to bootstrap a cluster, and has lost its disk. After
+/// the restart it knows no other servers, so it starts a second, empty cluster beside the one that
+/// it belonged to.
 ///
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
@@ -289,12 +300,14 @@ pub(super) fn give_way(
     // can commit new ones.
     let is_sole_voter =
         members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
-    // Discarding the Raft log is also safe if this server is a learner (a member without a vote),
-    // because a learner's log does not count towards any majority.
+    // To leave its new cluster and join an established one, this server must discard its Raft log.
+    // It may do that if it is the only voter. It may also do so if it is a learner (a member
+    // without a vote), because a learner's log does not count towards any majority.
     let is_dispensable = is_sole_voter || members.learners.contains(&own_id);
-    // Wait until the whole gossip pool is known before abandoning this cluster for another. The
-    // first server that gossip finds may belong to an unrelated cluster, which this server must not
-    // join.
+    // This server is deciding whether to give up its new, empty cluster and join an established
+    // one. The gossip pool may contain several established clusters, and the one with the most
+    // agents is chosen. So wait until the whole pool is known, or this server might join the wrong
+    // one.
     let decides = is_dispensable && replica.leadership.tasks.pool.is_complete;
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
@@ -316,9 +329,10 @@ pub(super) fn give_way(
     }
 }
 
-/// Stops this server if it is stuck in an unfinished attempt to form a cluster, while other servers
-/// have formed a cluster without it. That can happen if more new servers were started than
-/// `bootstrap_expect` requires, so that enough of them remain without this one.
+/// Stops this server if it is still waiting for `bootstrap_expect` servers to form a cluster with
+/// it, while other servers have formed a cluster without it. That can happen if more new servers
+/// were started than `bootstrap_expect` requires. The servers that this one waits for then belong
+/// to the other cluster, and will never come.
 ///
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
@@ -336,13 +350,14 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
         && log.consensus.is_elected()
         && log.applied_own_term()
         && !has_learner_with_entries(replica, members);
-    // Decide whether this server may drop its data to join a cluster that other servers have
-    // formed. It may if it is the only voter of a cluster that has not finished forming
-    // (`is_forming_alone`).
+    // Other servers may have formed a cluster while this one is still waiting for
+    // `bootstrap_expect` voters. To join them, this server must drop its Raft log. That is safe if
+    // it is the only voter of its own cluster (`is_forming_alone`), because that cluster has
+    // accepted no writes yet, and no other server relies on the log.
     //
-    // Otherwise this server might already be a member of the formed cluster, and merely lag behind.
-    // It then drops its data only if the formed cluster's leader has sent it `Refusal::Unformed`,
-    // which says that its log is left over from a failed attempt to form a cluster.
+    // Otherwise this server might be a member of the other servers' cluster, and merely lag behind.
+    // It then drops its log only if that cluster's leader has sent it `Refusal::Unformed`, which
+    // says that the log is left over from a failed attempt to form a cluster.
     let has_live_leader =
         || log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now());
     let is_refused = membership.refused_by == Some(Refusal::Unformed) && !has_live_leader();
@@ -366,7 +381,8 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
 
 /// True if a learner (a member without a vote) has received any part of the log.
 fn has_learner_with_entries(replica: &ReplicaState, members: &Members) -> bool {
-    // With no limit on missing entries, `has_entries` only tests that the log is not empty.
+    // `has_entries` checks that a member's log is not empty, and lacks at most `missing_max` of the
+    // committed entries. Only the first condition matters here, so allow any number to be missing.
     let missing_max = u64::MAX;
     members
         .learners

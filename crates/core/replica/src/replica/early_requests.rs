@@ -49,8 +49,9 @@ impl ForwardedRequest {
 }
 
 impl EarlyRequests {
-    /// Keeps a forwarded request if it fits within the size limit. Otherwise the request is
-    /// dropped, and its sender repeats it later.
+    /// Stores a request that another server has forwarded to this newly elected leader, until the
+    /// leader is ready to carry it out. If the stored requests would exceed `PENDING_BYTES_MAX`,
+    /// the request is dropped instead, and its sender repeats it later.
     pub fn keep(&mut self, now: Duration, from: u64, request: LeaderRequest) {
         let bytes = self.bytes + encoded_bytes(&request);
         if bytes <= PENDING_BYTES_MAX {

@@ -23,9 +23,12 @@ use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
 
-/// Starts a request from a client of this server, and forwards it if another server leads. `origin`
-/// is the id by which retries of the request are recognized. It is set only if a client agent has
-/// sent the request, and so has already assigned that id.
+/// Starts a request that only the leader can carry out. If another server leads, the request is
+/// forwarded to it.
+///
+/// `origin` is a unique id by which the cluster recognizes a retry of the request. If a client
+/// agent (an agent that is not a server) has passed the request on, it has already assigned the id.
+/// Otherwise `origin` is `None`, and this server assigns an id if one is needed.
 pub(super) fn request(
     replica: &mut ReplicaState,
     request: RequestId,
@@ -119,10 +122,10 @@ fn refuse_unsupported(
                 return None;
             }
             // The leader runs a version that is too old for this command, so refuse the command
-            // here with the error that the leader would return. The leader checks commands against
-            // the data format that the cluster has enabled, so make the same check. It always
-            // fails, because the enabled format is never newer than the one that the leader
-            // supports.
+            // here. The client should get the same error that the leader would return. To obtain
+            // that error, repeat the leader's check of the command against the data format that the
+            // cluster has enabled. The check is sure to fail, because the enabled format is never
+            // newer than the leader supports.
             let refusal = command::may_write(replica.log.view().system().level, command).err()?;
             Some(Ok(LeaderAnswer::Write {
                 outcome: Outcome::Refused(refusal),
@@ -289,9 +292,11 @@ fn carry_out_signal(
         // server. The `?` then makes this function return `None`, because only the next leader can
         // report the outcome.
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
-        // Renew no session while Consul servers may be in charge, as during a migration, because
-        // they may give this cluster's locks to other clients. The error is `NoLeader` because
-        // servers of all versions can decode it.
+        // Before a migration from Consul, or after a rollback to it, clients may be using Consul's
+        // servers instead of this cluster. Consul may then grant a lock that a session of this
+        // cluster also holds. Refuse to renew sessions, so that no two clients believe that they
+        // hold the same lock. The error is `NoLeader` because servers of all versions can decode
+        // it.
         Signal::SessionRenew(_) if policy.is_superseded() => {
             return Some(Err(ClusterError::NoLeader));
         }

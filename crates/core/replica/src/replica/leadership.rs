@@ -92,9 +92,11 @@ pub(super) struct Transfer {
     /// An operator's request to hand the leadership to another server, as `(successor,
     /// expires_at)`. `successor` is a Raft id, or `None` if any server will do.
     pub requested: Option<(Option<u64>, Duration)>,
-    /// The last term in which another server was asked to take over. That server may do so at any
-    /// later time without waiting for the lease to expire, so the lease is not renewed in this
-    /// term.
+    /// The last Raft term in which this server asked another server to take over as leader.
+    ///
+    /// A leader's read lease lets it answer reads without asking a majority. But the server that
+    /// was asked may take over at any time, without waiting for the lease to expire. This server
+    /// could then return outdated data, so it does not renew its lease for the rest of that term.
     pub term: u64,
     /// The Raft term in which `takeover_until` was last set. A leader that is short of disk space
     /// queues writes until that deadline, while it waits for another server to take over as leader.

@@ -38,7 +38,9 @@ pub(crate) struct ReplicatedLog {
 }
 
 impl ReplicatedLog {
-    /// Continues after a snapshot, and applies the entries that are known to be committed.
+    /// Rebuilds the replicated log and the state when the server starts. Begins with the state from
+    /// the latest snapshot, `restored`, and applies those of `entries` that are known to be
+    /// committed.
     pub fn restore(
         config: &ReplicaConfig,
         restored: RestoredState,
@@ -63,7 +65,9 @@ impl ReplicatedLog {
             members = initial_members(config, hard_state.vote);
         }
 
-        // Replay the committed entries. Changes of members wait until consensus is created below.
+        // Apply the committed entries to the state. Membership changes must also be applied to the
+        // Raft node, `consensus`. That is only created further down, so collect them in
+        // `member_changes`.
         let mut entries = entries.into_iter().peekable();
         let mut member_changes = Vec::new();
         let mut lock_delays = LockDelays::saved(&store.view(), config.wall_ms);
@@ -86,9 +90,10 @@ impl ReplicatedLog {
 
         let view = store.view();
         if let Some(clock) = &view.system().age_clock {
-            // A state with this clock stores every lock delay, including the replayed ones. So load
-            // them again, and measure them by that clock, which advances with log entries. This
-            // machine's wall clock could be wrong, and make them expire early.
+            // If the state has an `age_clock`, which measures the cluster's running time, then it
+            // also stores the deadline of every lock delay by that clock. Replace the lock delays
+            // that were computed above from this machine's wall clock with the stored ones. The
+            // wall clock could be wrong, and make them expire early.
             lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &unapplied));
         }
 
@@ -104,7 +109,9 @@ impl ReplicatedLog {
         for change in member_changes {
             consensus.apply_members(&change)?;
         }
-        // Only a snapshot in the current format may be offered to other servers.
+        // Tell Raft about the snapshot on disk, so that it can offer the snapshot to followers.
+        // Skip this if the snapshot is in the old data format, which a follower may be unable to
+        // load. This server then writes a new snapshot when a follower needs one.
         let is_current_format = format == DataFormat::Two;
         let has_snapshot = snapshot.index > 0;
         if has_snapshot && is_current_format {
@@ -154,8 +161,7 @@ impl ReplicatedLog {
     ///
     /// - A heartbeat gets a hash of the state, so that servers can detect divergence.
     /// - A message that offers a snapshot gets the remaining time of each lock delay. The follower
-    ///   takes its lock delays from this message. Those stored in a snapshot are read only when a
-    ///   server starts.
+    ///   needs this list, because it will never apply the log entries that started those delays.
     pub fn poll(&mut self, now: Duration) -> ConsensusOutput {
         let mut output = self.consensus.poll(self.apply.at());
         if output.messages.is_empty() {

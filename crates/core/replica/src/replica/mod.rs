@@ -195,9 +195,10 @@ impl Replica {
             self.state.leadership.lease.revoke();
         }
         if let Some(by_ms) = self.state.clock.set_wall(wall_ms) {
-            // A forward jump must be recorded so that it is not added to the cluster's running
-            // time, by which the age of rows is measured. A backward jump is never counted, so it
-            // needs no record.
+            // The wall clock has jumped by `by_ms`. The cluster measures the age of stored data by
+            // adding up the time between the timestamps of log entries, so a forward jump would
+            // make data seem older than it is. Set a flag that makes the leader leave the jump out
+            // when it appends its next entry. A backward jump is never added, so it needs no flag.
             if by_ms > 0 {
                 self.state.leadership.tasks.writes.has_clock_jumped_ahead = true;
             }
@@ -478,7 +479,9 @@ fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, c
         // wait for those entries too. Otherwise the first reads in a new cluster could find an
         // empty catalog.
         let must_apply_through = committed.max(role::registered_through(replica));
-        // A stuck server is a follower whose disk stores no new entries.
+        // The confirmed reads normally wait for this server to apply the log up to
+        // `must_apply_through`. A follower whose disk stores no new entries cannot get there, so
+        // with `is_stuck` it forwards the reads to the leader at once.
         let is_stuck = replica.role.is_stuck();
         replica
             .requests
@@ -610,7 +613,9 @@ fn apply_committed(
         events,
     }));
     effects.append(&mut answers);
-    // Queued writes may have been waiting until this leader's first entries were applied.
+    // A new leader keeps clients' writes in a queue until its own first log entries are applied,
+    // because it checks each write against the applied state. Those entries may just have been
+    // applied, so try the queued writes again.
     propose_queued(replica);
     leader_work::answer_writes(replica, effects);
     answer_clients(

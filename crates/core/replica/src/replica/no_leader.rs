@@ -18,8 +18,9 @@ use crate::no_leader::{MissingVoters, NoLeaderCause};
 /// The value of `bootstrap_expect` on a server that does not set it.
 const NO_EXPECTATION: u32 = 0;
 
-/// Emits effects for two facts, each only if it has changed: the gossip tag that names this
-/// server's cluster, and the reason that clients are given for the lack of a leader.
+/// Tells the code that runs this replica about two kinds of change, by adding to `effects`. One is
+/// a new value for the gossip tag that names this server's cluster. The other is a new explanation,
+/// for clients, of why the cluster has no leader.
 pub(super) fn publish(
     replica: &mut ReplicaState,
     members: &Members,

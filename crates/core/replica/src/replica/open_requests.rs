@@ -24,8 +24,11 @@ pub(super) struct OpenRequests {
 }
 
 impl OpenRequests {
-    /// True if another server leads and is ready for requests. It counts as ready once this server
-    /// has applied an entry of its term, or once it has led for `READY_AFTER`.
+    /// True if another server is the leader, and this server may forward requests to it.
+    ///
+    /// A new leader needs a moment to get ready. This server knows that the leader is ready once it
+    /// has applied an entry from the leader's term. A server that is far behind would wait too long
+    /// for that entry, so it assumes that the leader is ready after `READY_AFTER`.
     pub fn can_ask_leader(&self, now: Duration, log: &ReplicatedLog) -> bool {
         log.follows() && (log.applied_own_term() || self.forwarding.leader_age(now) >= READY_AFTER)
     }

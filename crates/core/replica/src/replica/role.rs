@@ -32,9 +32,9 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let leadership = &replica.leadership;
     let last_index = consensus.last_index();
     // While the leader has a read lease, the threads that serve requests answer reads without
-    // asking Raft. Hide a new leader's lease from them until it has applied the entries that
-    // register it in the catalog, because reads expect to find it there. On a follower, this value
-    // is always true.
+    // asking Raft. Do not tell them of a new leader's lease until it has applied the entries that
+    // register its own node in the catalog. Otherwise the first reads in a new cluster could find
+    // an empty catalog. On a follower, this value is always true.
     let may_show_lease = replica.log.apply.at() >= registered_through(replica);
     let caught_up = previous.caught_up || is_state_current(replica);
     // After winning an election, this server still has to start the work that only a leader does.
@@ -106,9 +106,10 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {
-        // Reads must wait until all log entries that this leader wrote on taking office are
-        // committed. The last of those entries registers the leader in the catalog, so return true
-        // while that entry is uncommitted.
+        // A new leader first writes a few log entries of its own, up to the index
+        // `registered_through`. For example, they register the leader in the catalog. Hold reads
+        // back until those entries are committed, or the first reads in a new cluster could find an
+        // empty catalog.
         return consensus.committed() < registered_through(replica);
     }
     // If the cluster has no id yet, it is new. Reads must then wait for the first log entries,
@@ -119,9 +120,9 @@ pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
 /// Starts or stops the work that only a leader does, and returns true if it did either.
 ///
 /// `is_idle` means that all committed entries have been applied and reported to Raft. A newly
-/// elected server waits for that before it starts to lead. Until then, Raft has to assume that a
-/// membership change may be under way. A new leader upgrades the cluster's data format when it
-/// starts, and cannot do so during a membership change.
+/// elected server waits for that before it starts to lead, for the following reason. A new leader
+/// upgrades the cluster's data format to one that all members support, so it must know who the
+/// members are. As long as an entry is unapplied, that entry might change the members.
 pub(super) fn update_leadership(
     replica: &mut ReplicaState,
     is_idle: bool,

@@ -26,8 +26,9 @@ use crate::message::SnapshotOffer;
 pub(super) struct Snapshots {
     /// Decides when a snapshot is due, and how much of the log may then be dropped.
     pub compaction: Compaction,
-    /// The snapshot that is being written. After a failed write it stays until the next `order`
-    /// replaces it.
+    /// Describes the snapshot that this server most recently began to write to disk. When the write
+    /// succeeds, the value is taken out and passed to Raft, which can then offer the snapshot to
+    /// followers.
     ordered: Option<SnapshotSource>,
     /// The Raft id of the leader whose snapshot is being fetched, and the Raft message in which the
     /// leader announced the snapshot.
@@ -177,7 +178,9 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
             members,
         })?;
         log.snapshots = Snapshots::new(Compaction::new(index, snapshot_bytes));
-        // Replace the applied state, but carry the lock delays over.
+        // Replace the state with the one from the leader's snapshot. Keep this server's list of
+        // running lock delays, because it already includes the leader's delays. They arrived in the
+        // message that announced the snapshot.
         let lock_delays = std::mem::take(&mut log.apply.lock_delays);
         log.apply = Apply::new(store);
         log.apply.lock_delays = lock_delays;

@@ -25,7 +25,9 @@ pub(crate) struct ReplicaState {
     /// The data that this server needs only while it leads.
     pub(super) leadership: Leadership,
     pub(super) role: Role,
-    /// The messages that wait to be sent until readers can see the new state.
+    /// The messages for other servers. They are held back until the end of `Replica::step`, when
+    /// the threads that serve reads have been given the new state. Otherwise a client could see a
+    /// write on a follower, and then miss it in a read on this server.
     pub(super) outbox: Outbox,
 }
 
@@ -38,8 +40,12 @@ impl ReplicaState {
             && self.log.consensus.term() == self.role.term
     }
 
-    /// False during the first election timeout after a start, when a vote could break a leader's
-    /// lease, and while this server does not know the members.
+    /// True if this server may answer a request for its vote. It may not in two cases:
+    ///
+    /// - It started less than one election timeout ago. Before the restart, it may have confirmed a
+    ///   leader's read lease, which relies on this server not voting for that long.
+    /// - It does not know the members of the cluster yet, and so cannot tell who may ask for a
+    ///   vote.
     pub(super) fn may_vote(&self) -> bool {
         self.clock.now() >= self.clock.election_timeout()
             && !self.log.consensus.members().is_empty()

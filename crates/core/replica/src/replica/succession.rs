@@ -57,7 +57,8 @@ impl ElectionRecord {
         }
     }
 
-    /// Remembers the current leader, if there is one. Call this whenever this server's `Role` is
+    /// Remembers the current leader, if there is one. If this server later wins an election, it can
+    /// then tell operators which leader it has replaced. Call this whenever this server's `Role` is
     /// recomputed.
     pub fn follow(&mut self, leader: u64) {
         if leader != NO_LEADER {

@@ -33,8 +33,9 @@ const BETTER_FACTOR: u32 = 4;
 /// A server's disk is fast enough for a leader if it stores a log entry in fewer ticks than this.
 /// 20 ticks are two seconds.
 const DELAY_TICKS_MAX: u32 = 20;
-/// A value for the `ticks_max` of `quick_successor` that accepts every server, however slow its
-/// disk.
+/// `quick_successor` picks the next leader from the servers that store a log entry in fewer than
+/// `ticks_max` timer ticks. Pass this value as `ticks_max` to accept a server however long it
+/// takes.
 const ANY_DELAY: u32 = u32::MAX;
 /// A value for the `to` of `successor` that accepts every server.
 const ANY_SERVER: Option<u64> = None;
@@ -80,8 +81,8 @@ pub(super) fn time_max(replica: &ReplicaState) -> Duration {
 }
 
 /// Picks the next leader when this leader is leaving, or when an operator has requested a transfer.
-/// Returns the responsive voter with the longest log, and ignores the speed of its disk. If `to` is
-/// set, only that server is considered.
+/// Returns the responsive voter with the longest log, preferring voters with a healthy disk. If
+/// `to` is set, only that server is considered.
 fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
     let now = replica.clock.now();
     voter_with_longest_log(replica, |id| {
@@ -98,23 +99,26 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
     let has_space = |id| has_disk_space(replica, id);
     match reason {
         HandOver::StalledDisk => quick_successor(replica, better_ticks, |_any_server| true),
-        // The leader's disk is almost full, but can still be written. Look for a new leader that
-        // has free space. Its disk only has to store entries within the fixed limit
-        // `DELAY_TICKS_MAX`, and need not be faster than the current leader's.
+        // The leader's disk is almost full, but can still be written. The problem is space and not
+        // speed, so accept any server that has free space and a reasonably fast disk. It must store
+        // a log entry in fewer than `DELAY_TICKS_MAX` ticks.
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader's disk is full or unwritable, so look for a new leader that has free space and
-        // a much faster disk. `better_ticks` is a fraction of the time for which the leader has
-        // been trying to store a log entry. That time keeps growing while the leader's disk is
-        // blocked, so even a slow server qualifies eventually.
+        // The leader's disk is full or unwritable. Look for a new leader that has free space, and
+        // that stores a log entry in fewer than `better_ticks` ticks. That limit is a fraction of
+        // the time that the leader's own disk has taken so far to store an entry. The limit keeps
+        // growing while that disk is blocked, so even a slow server qualifies eventually.
         _ => quick_successor(replica, better_ticks, has_space),
     }
 }
 
 /// Picks the next leader from the servers that pass `is_allowed` and have a fast disk. A disk is
-/// fast if storing a log entry takes fewer than `ticks_max` ticks. Returns `None` unless a majority
-/// of the voters have fast disks too, because an election needs their disks.
+/// fast if storing a log entry takes fewer than `ticks_max` ticks.
+///
+/// Returns `None` unless a majority of the voters have fast disks. Each voter must write its vote
+/// to disk, so with slow disks the election would leave the cluster without a leader for a long
+/// time.
 fn quick_successor(
     replica: &ReplicaState,
     ticks_max: u32,
@@ -144,14 +148,17 @@ fn voter_with_longest_log(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bo
         .or_else(|| replica.log.consensus.best_successor(&is_allowed))
 }
 
-/// Records the free disk space. Writes for which there is no space are refused. If another server
-/// is about to take over the leadership, they are queued for a short time instead.
+/// Records the free disk space. Writes for which there is no space are normally refused. But if
+/// this leader is about to hand the leadership to another server, they are queued for a short time,
+/// because the next leader may have room for them.
 pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let now = replica.clock.now();
-    // Guess whether another server is about to take over the leadership. The guess can be wrong,
-    // because it ignores that server's disk, whereas `tick` transfers the leadership only to a
-    // server with a better disk. If no transfer follows, writes wait for `TAKEOVER_MAX` and then
-    // fail. That happens at most once per term.
+    // A leader that is short of disk space tries to hand the leadership to another server. If a
+    // handover is likely, writes are queued for the next leader instead of being refused.
+    //
+    // This is only an estimate: `tick` also requires the other server to have a better disk. If no
+    // handover follows, the queued writes fail after `TAKEOVER_MAX`. That delay occurs at most once
+    // per term.
     let expects_takeover = replica.role.is_leader
         && space != DiskSpace::Ample
         && hand_over_reason(replica, now, space).is_some()
@@ -200,11 +207,10 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
-    // A leader whose disk is full or unwritable should hand over to a voter with a fast disk. To
-    // measure the voters' disks, `probe_disks` appends a no-op entry, which the followers can store
-    // even if the leader cannot. Call it on every tick while the leader's disk is blocked. A disk
-    // that is only almost full is handled by `refresh_delays`, which probes rarely, because each
-    // entry uses up space.
+    // A leader whose disk is full or unwritable should hand the leadership to a voter with a fast
+    // disk. To measure the voters' disks, `probe_disks` appends a no-op entry, which the followers
+    // can store even if the leader cannot. Calling it on every tick does not flood the log, because
+    // it appends nothing while the leader has yet to store an earlier entry.
     if space.is_blocked() {
         probe_disks(replica);
     }
@@ -236,8 +242,10 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
         replica.leadership.succession.own_reason = Some(reason);
         effects.push(Effect::Notice(Notice::HandsOver(reason)));
     }
-    // Revoke the lease one tick before handing over, because the successor does not wait for the
-    // lease to expire.
+    // While this leader holds a read lease, it answers reads without asking a majority. The next
+    // leader does not wait for that lease to expire, so those reads could miss its writes. Give up
+    // the lease first. Hand over the leadership on the next tick, when the threads that serve reads
+    // know that the lease is gone.
     let has_lease = replica.leadership.lease.until() != Duration::ZERO;
     if has_lease {
         replica.leadership.lease.revoke();
@@ -246,9 +254,11 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
 }
 
-/// Appends a no-op entry, so that the leader can time how long each voter takes to store it. This
-/// is needed when the leader refuses client writes for lack of disk space, and so has no entries to
-/// time. Does nothing while the leader's disk is still writing an earlier entry.
+/// Appends a no-op entry, so that the leader can time how long each voter takes to store it. A
+/// leader that is short of disk space needs these times to hand the leadership to a server with a
+/// fast disk. It refuses most client writes, so it may have no other entries to time.
+///
+/// Does nothing while the leader's disk is still writing an earlier entry.
 fn probe_disks(replica: &mut ReplicaState) {
     let consensus = &replica.log.consensus;
     let has_stored_all = consensus.last_index_of(replica.config.id) == consensus.last_index();

@@ -43,15 +43,16 @@ impl WriteDelays {
 /// Measures how long one voter takes to store log entries, by timing one entry at a time.
 #[derive(Debug, Default)]
 struct WriteDelay {
-    /// The index of the next entry that the voter is expected to store. The timer runs from when
-    /// the leader's log contains this entry until the voter has stored it.
+    /// The leader measures the speed of a voter's disk on one log entry at a time. This is the
+    /// index of that entry. The measurement starts when the entry is in the leader's log, and ends
+    /// when the voter has stored it.
     awaited_index: u64,
     /// The number of ticks that the leader has waited so far for this voting server to store the
     /// log entry at `awaited_index`.
     waited_ticks: u32,
-    /// How long the voter took to store the last entry that was timed. Unlike `longest_ticks`, this
-    /// value does not expire, so a slow disk does not look healthy just because nothing is being
-    /// written.
+    /// The result of the last completed measurement: the number of ticks that this voting server
+    /// took to store one log entry. The value never expires, so a slow disk does not look healthy
+    /// just because nothing is being written.
     previous_ticks: u32,
     /// The longest time that this voting server has recently taken to store a log entry. The value
     /// is forgotten after `REMEMBERED_TICKS`.
@@ -62,8 +63,9 @@ struct WriteDelay {
 }
 
 impl WriteDelay {
-    /// Counts one tick. The voter has stored the entries up to `stored_index`, and the leader's log
-    /// ends at `last_index`.
+    /// Advances the measurement of how long one voting server takes to store a log entry. Call this
+    /// once per tick. `stored_index` is the last entry that the server has stored, and `last_index`
+    /// is the last entry in the leader's log.
     fn tick(&mut self, stored_index: u64, last_index: u64) {
         let is_awaited_stored = stored_index >= self.awaited_index;
         let is_awaited_in_log = self.awaited_index <= last_index;

@@ -66,8 +66,8 @@ pub enum ClusterError {
          (see the server's log)"
     )]
     Unsaved,
-    /// The caller's token does not allow the request. Client agents of older versions get
-    /// [`ClusterError::UnknownRequest`].
+    /// The caller's ACL token does not allow the request. A client agent whose version predates
+    /// ACLs cannot decode this error, and is sent [`ClusterError::UnknownRequest`] instead.
     #[error(transparent)]
     Denied(#[from] tribune_state::acl::Denial),
     /// The cluster is in standby, a mode in which it accepts no writes except restores. Nothing was

@@ -59,7 +59,8 @@ pub struct Write {
     pub note: Option<Box<WriteNote>>,
 }
 
-/// Where a write of keys comes from, and why.
+/// Tribune keeps a history of the changes to each KV key. This is what a write adds to that history
+/// about its author: the client's IP address, and the reason that the client gave for the change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct WriteNote {
     pub address: Option<IpAddr>,
@@ -70,10 +71,11 @@ impl Write {
     /// Rebuilds the options of a write from the metadata in its log entry (`stamp`), so that the
     /// write can be proposed again.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
-        // `stamp.source` says where a logged write came from. For an HTTP request without an ACL
-        // token, the leader stores it as `Source::Client`, with the client's address. That variant
-        // is valid only in log entries, and not in a write that is to be proposed. So convert it
-        // back to `Source::Http`, and put the address in `Write::note`.
+        // A server that has lost the leadership rebuilds its unfinished writes from their log
+        // entries, to send them to the next leader. In a log entry, an HTTP request without an ACL
+        // token has the source `Source::Client`, with the client's address. That variant is valid
+        // only in log entries. So convert it back to `Source::Http`, and put the address in
+        // `Write::note`.
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
             source => (source, None),
@@ -112,20 +114,21 @@ impl From<Source> for Write {
     }
 }
 
-/// The wire format of a [`Write`].
+/// The wire format of a [`Write`], which holds the options of a write.
 ///
-/// Older versions of Tribune expect the enum `Source` in this place of a message. The first three
-/// variants encode exactly like those of `Source`, so those versions can decode them. These three
-/// are used for writes without an ACL token.
+/// In older versions of Tribune, the only option was the enum `Source`, so their messages contain
+/// just that enum. The variants `Server`, `Http` and `Agent` encode exactly like those of `Source`.
+/// They are used for writes without an ACL token, so that older versions can still decode those
+/// writes.
 #[derive(Serialize, DeserializePositional)]
 enum SentWrite {
     Server,
     Http,
     Agent,
     WithCaller(Source, Caller),
-    /// A write that carries the writer's address and reason, for the history of the written keys.
-    /// This variant does not say which interface received the write, so the receiver assumes
-    /// `Source::Http`.
+    /// A write that carries the client's address and its reason for the change, to be recorded in
+    /// the history of the written KV keys. The receiver treats it as a write from the HTTP API
+    /// (`Source::Http`).
     WithNote(Caller, Box<WriteNote>),
 }
 

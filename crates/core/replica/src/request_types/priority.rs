@@ -16,7 +16,8 @@ pub enum Priority {
     List,
     /// A read that needs the leader, and returns few rows.
     Read,
-    /// A new blocking query. Refusing it makes its client ask again.
+    /// A blocking query that has just arrived. An overloaded server refuses ordinary reads first,
+    /// because the client of a refused blocking query would just send it again.
     Watch,
     Write,
     /// A request that keeps services and locks correct: renewing or destroying a session, an
@@ -25,9 +26,6 @@ pub enum Priority {
     /// These requests are accepted even when the server's queues are full. They cannot pile up
     /// without bound, because each client waits for its answer and the number of connections is
     /// limited.
-    ///
-    /// A stale read of a few rows also gets this priority. It is normally answered without being
-    /// queued, so there is no need to refuse it.
     Essential,
 }
 

@@ -47,7 +47,9 @@ pub enum Signal {
     /// Returns each agent's counts of how often the ACL token with this accessor id has used each
     /// permission.
     Usage(String),
-    /// One step in relaying a request to the agent of another node.
+    /// Passes a request through the leader to the agent of another node. This signal is used for
+    /// each of three steps: the caller leaves the request with the leader, the target agent fetches
+    /// it, and that agent hands in its answer.
     Relay(Box<Relay>),
     /// Returns how and when the current leader was elected.
     Election,
@@ -73,16 +75,18 @@ pub enum Signal {
     ReportTraffic(String, Vec<(String, Calls)>),
     /// Returns which services call which other services.
     Traffic,
-    /// Marks the leader's record of which ACL tokens each agent uses as out of date, until that
-    /// agent sends `ReportTokens` again. The server that receives this request asks all agents to
-    /// do so.
+    /// Makes the leader mark its whole record of the ACL tokens that agents use as outdated. The
+    /// server that sent this signal to the leader then asks all agents to report their tokens
+    /// again. Each agent's part of the record is up to date again once its `ReportTokens` has
+    /// arrived.
     AskForTokens,
     /// Returns the fingerprints of the ACL tokens that agents have reported using. Also lists the
     /// agents that have not yet answered the latest request to report their tokens
     /// (`AskForTokens`).
     TokenReports,
-    /// Stores a mesh proxy's call statistics. In addition to the counts in `ReportTraffic`, they
-    /// include latencies and the calls that failed in the proxy.
+    /// Stores a mesh proxy's call statistics: the numbers of calls, their latencies, and the calls
+    /// that failed in the proxy. `ReportTraffic` is an older form of this signal, which carries
+    /// only the numbers of received calls.
     ReportCalls(Box<CallReport>),
     /// Returns statistics on the calls between services: counts, latencies, how they changed over
     /// time, and which pairs of services are failing. This is a more detailed form of `Traffic`.
@@ -142,16 +146,18 @@ impl Signal {
 pub enum SignalOutcome {
     /// The request has succeeded, and has no data to return.
     Done,
-    /// The negative counterpart of `Done`. Its meaning depends on the request:
+    /// A reply without data, for a request that did not simply succeed. Its meaning depends on the
+    /// request:
     ///
     /// - `SessionRenew`: the session does not exist.
     /// - `TransferLeadership`: no server can take over the leadership.
-    /// - `Report`: not an error. A node has reported which version of the KV keys its local files
-    ///   have, and the leader asks it to report again soon.
+    /// - `Report`, in which a node says which version of the KV keys its local files have: the node
+    ///   should send another report soon. Despite the name of this variant, that is not an error.
     NotFound,
     /// The members of the cluster.
     Members(Vec<MemberStatus>),
-    /// Each agent's counts of how often one ACL token has used each permission.
+    /// The reply to `Signal::Usage`, which names an ACL token. It holds each agent's counts of how
+    /// often that token has used each permission.
     Usage(Vec<UsageReport>),
     /// The answer of another agent to a relayed request, or `None` if it has not answered yet.
     Relayed(Option<RelayedAnswer>),

@@ -48,7 +48,8 @@ const PREFIXES_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub struct CountedAnswer {
     answer: Answer,
-    /// The cache's size counter, or `None` if the answer is not cached.
+    /// The counter of the cache's total size in bytes. The answer holds it in order to subtract its
+    /// own size when it is dropped. `None` if the answer is not cached.
     cache: Option<Arc<CacheSize>>,
     /// How much this answer has added to the cache's size counter.
     bytes: AtomicUsize,
@@ -83,7 +84,8 @@ impl CountedAnswer {
         &self.answer
     }
 
-    /// Counts more bytes that belong to the answer, such as an encoded form of it.
+    /// Adds `bytes` to the size of this answer, and to the total size of the cache. Call this when
+    /// more memory is attached to the answer, such as an encoded form of it.
     pub fn add_bytes(&self, bytes: usize) {
         if let Some(cache) = &self.cache {
             cache.0.fetch_add(bytes, Ordering::Relaxed);
@@ -172,7 +174,8 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
     }
 
     fn insert(&mut self, key: (Query, PermissionsId), answer: Arc<S>) {
-        // `answers` limits only the number of answers, so all have the same weight there.
+        // The map `answers` limits the sum of its entries' weights. With a weight of 1 for each
+        // answer, that limits their number. Their total size in bytes is checked separately below.
         let weight = 1;
         self.answers.insert(key, answer, weight);
         if self.bytes() > ANSWERS_BYTES_MAX {
@@ -189,8 +192,9 @@ pub(super) fn answer<S: ServerAccess>(
     query: &Query,
     permissions: &Permissions,
 ) -> Arc<S::Shared> {
-    // For a list of keys, the `match` below has to compute the answer to find out its index. The
-    // answer is kept here so that it is not computed twice.
+    // The cache is checked by comparing the Raft index that `query` would report now with that of
+    // the cached answer. For a KV list query, the `match` below can find that index only by running
+    // the query. It keeps the result here, so that the query is not run twice.
     let mut computed = None;
     // The index of the current answer to `query`. A cached answer is up to date only if it has the
     // same index. `None` means that this answer should not be cached.
@@ -222,10 +226,9 @@ pub(super) fn answer<S: ServerAccess>(
     let key = (query.clone(), permissions.id());
     let (found, cache_size) =
         server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
-    // `found` is a cached answer whose index equals the index that the query would report now. For
-    // most queries, that proves that the answer is up to date. For a KV list query, the current
-    // rows have already been looked up (`computed`). So check directly that the cached answer holds
-    // the same rows.
+    // `found` is a cached answer with the same Raft index that the query would report now. For a KV
+    // list query, the current rows are already at hand in `computed`. As an additional check, use
+    // the cached answer only if it holds those same rows.
     let matches_computed = |cached: &Arc<S::Shared>| {
         let counted: &CountedAnswer = cached.as_ref().as_ref();
         computed
@@ -249,9 +252,11 @@ pub(super) fn answer<S: ServerAccess>(
     answer
 }
 
-/// The size of a query in bytes. Its names and filters may be as long as the URL of a request.
+/// Estimates the memory that a query takes, in bytes. This includes its strings, such as names and
+/// filters, because a client can make them very long.
 pub(super) fn query_bytes(query: &(Query, impl Hash)) -> usize {
-    /// A hasher that only counts the bytes it is given, which includes all strings of the query.
+    /// A hasher that only counts the bytes it is given. Hashing a value visits all the strings in
+    /// it, so this measures their total length without separate code for each kind of query.
     struct ByteCounter(usize);
     impl Hasher for ByteCounter {
         fn write(&mut self, bytes: &[u8]) {

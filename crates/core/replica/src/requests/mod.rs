@@ -69,12 +69,15 @@ pub trait ServerAccess {
 pub enum Wakeup<S> {
     /// The answer to the blocking query has changed, and this is the new answer.
     Answer(Arc<S>),
-    /// The answer has changed, but has not been computed yet. The woken query must compute it.
+    /// The data that the blocking query reads has changed. No new answer has been computed, so the
+    /// woken query must compute one itself.
     Change,
-    /// The blocking query must be run again from the beginning, as a non-blocking read. This
-    /// happens when the caller's permissions change, or when a bad disk keeps this server from
-    /// applying log entries. Starting again includes checking that this server's state is recent
-    /// enough.
+    /// Run the query again from the beginning, and answer it without waiting for a change. This is
+    /// sent in two cases:
+    ///
+    /// - The caller's permissions have changed, so the query must be authorized again.
+    /// - A bad disk keeps this server from applying log entries, so the query would never see a
+    ///   change here. Starting again lets it get its answer from the leader.
     Restart,
 }
 
@@ -195,10 +198,13 @@ pub fn announce<S: ServerAccess>(
         // Get all waiting queries, with identical ones grouped together. Passing `Event::Reset`
         // does that, because this event affects every query.
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-        // Restart each blocking query whose token's permissions have changed since the query began
-        // to wait. Look up the current permissions in the newest state, because `view` may already
-        // be outdated. A query that has just arrived may have been authorized against a state newer
-        // than `view`. Comparing its permissions with `view` could restart it needlessly.
+        // If the permissions of a blocking query's token have changed while the query was waiting,
+        // restart the query so that it is authorized again.
+        //
+        // Look up the permissions in the server's newest state. `view` is the state right after
+        // `events`, and more entries may have been applied since. A query that was authorized
+        // against those newer entries would be restarted needlessly if it were compared with
+        // `view`.
         let newest = server.view();
         let has_changed = |permissions| {
             !server

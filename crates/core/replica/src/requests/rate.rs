@@ -43,8 +43,9 @@ pub enum RateVerdict {
 pub struct RateLimit {
     per_s: f64,
     burst: f64,
-    /// The number of requests that the bucket allows right now. It can be negative: when busy
-    /// clients have emptied the bucket, a client that sends few requests is still admitted.
+    /// The number of requests that the bucket allows right now. Each admitted request subtracts
+    /// one. A client that has used less than its equal share of the limit is admitted even if the
+    /// bucket is empty, so the number can become negative.
     available: f64,
     refilled_at: Duration,
 }
@@ -94,11 +95,13 @@ pub struct RequestSender {
     pub address: Option<IpAddr>,
 }
 
-/// A rate limit is divided equally among the active ACL tokens, and among the active addresses.
-/// Each counts as active until it has sent no request for this long.
+/// A rate limit gives each active ACL token an equal share of its rate. In a second, independent
+/// division of the same rate, it gives each active client address an equal share. A token or
+/// address stops counting as active once it has sent no request for this long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
-/// The maximum number of ACL tokens among which a rate limit is divided. The same maximum applies
-/// separately to client addresses.
+/// A rate limit reserves an equal share of its rate for each active ACL token, and likewise for
+/// each active client address. This is the maximum number of tokens, and of addresses, that get a
+/// share. A request from any further one is admitted only while the overall limit is not used up.
 const SHARES_MAX: usize = 1 << 14;
 
 /// Divides a limit into equal shares, one for each active holder (an ACL token or an address).
@@ -255,7 +258,9 @@ impl RequestLimits {
         self.mode != LimitMode::Disabled && (self.reads.is_some() || self.writes.is_some())
     }
 
-    /// Counts a request.
+    /// Counts a request against the rate limit for writes or for reads, and returns whether it is
+    /// within that limit. A request above the limit gives `Refused` in enforcing mode, and
+    /// `Exceeded` in permissive mode.
     pub fn check(&mut self, is_write: bool, sender: RequestSender, now: Duration) -> RateVerdict {
         let limit = if is_write {
             &mut self.writes

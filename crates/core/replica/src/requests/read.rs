@@ -38,14 +38,16 @@ const STUCK_WAIT_MAX: Duration = Duration::from_secs(2);
 pub struct ReadRequest {
     query: Query,
     read: Read,
-    /// The caller's permissions, in the last state that was checked.
+    /// The caller's ACL permissions, as found when this read was last authorized. A blocking query
+    /// is restarted if they change while it waits.
     permissions: Permissions,
     /// If a follower does not know the ACL token of a read, it normally asks the leader before it
     /// denies the read, because the token may be very new. True if that step is to be skipped.
     /// Either the leader has already been asked, or the leader may run a version that is too old to
     /// decode the query.
     skips_token_recheck: bool,
-    /// The log position of the newest state in which this read has looked for its answer.
+    /// The log position of the newest state that this read has examined. A blocking query can
+    /// examine several states, because it checks for a new answer both before and after it waits.
     seen_at: LogIndex,
     /// The query's registration among the waiting queries, while it is parked.
     ticket: Option<Ticket>,
@@ -66,7 +68,8 @@ pub enum ReadStep<S> {
     /// The blocking query has no new answer yet. Call [`ReadRequest::park`] to register it, so that
     /// a change wakes it.
     Park,
-    /// Wait for the waker until this time at most, then call [`ReadRequest::woken`].
+    /// The blocking query has been registered, together with a handle by which a change to its data
+    /// wakes it. Wait until it is woken or this deadline passes. Then call [`ReadRequest::woken`].
     Wait(Duration),
 }
 
@@ -94,8 +97,9 @@ impl ReadRequest {
         // have shown clients committed entries that the leader has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
         // This query is for a feature that the cluster has not enabled yet, so the leader may run a
-        // version that cannot decode the query. Answer it locally. That is safe, because the
-        // feature cannot have stored any data yet.
+        // version that cannot decode the query. Do not send the query to the leader, not even to
+        // double-check an unknown ACL token. Answering from this server's own state is safe,
+        // because the feature cannot have stored any data yet.
         if needs_higher_level(&self.query, &view) && role.caught_up {
             self.skips_token_recheck = true;
             return self.try_answer(server, &view);
@@ -113,15 +117,17 @@ impl ReadRequest {
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
                 self.ask_leader(server, &view)
             }
-            // Agents ask which cluster this server belongs to before they use it. The cluster id
-            // never changes, so `Query::System` need not wait for this server to catch up.
+            // On a server that has just started, even a stale read waits until the server has
+            // caught up with the log. `Query::System` is exempt. Agents send it to learn the id of
+            // this server's cluster, and that id never changes.
             Consistency::Stale if role.caught_up || self.query == Query::System => {
                 self.try_answer(server, &view)
             }
             Consistency::Stale => ReadStep::AwaitCaughtUp(server.now() + server.leader_wait()),
-            // Have the leader confirm the read. The request includes the encoded query even if this
-            // server is the leader. If a bad disk makes this server step down, it can then forward
-            // the query to the next leader.
+            // Have the leader confirm the read. `ask_leader` attaches the encoded query, so that
+            // the query can be forwarded to another server if this one cannot answer it. That is
+            // needed even if this server is the leader, because it may step down before the read is
+            // answered.
             _ => self.ask_leader(server, &view),
         }
     }
@@ -143,7 +149,9 @@ impl ReadRequest {
         self.try_answer(server, &server.view())
     }
 
-    /// Continues after [`ReadStep::Confirm`] with the answer of the replica.
+    /// Resumes the read after [`ReadStep::Confirm`], which asked the leader to confirm that this
+    /// server's state is current. `result` holds either that confirmation, or the leader's own
+    /// answer to the query if the query was forwarded.
     pub fn confirmed<S: ServerAccess>(
         &mut self,
         server: &S,
@@ -174,9 +182,9 @@ impl ReadRequest {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
                     Ok(permissions) => self.permissions = permissions,
                     // The leader has allowed the read, but this server's outdated state denies it.
-                    // This server cannot hold a blocking query open without first authorizing it
-                    // locally. So return the leader's answer at once, although it has nothing new
-                    // for the client.
+                    // A blocking query can wait on this server only with permissions from the local
+                    // state, because they are used to compute its next answer. So return the
+                    // leader's unchanged answer at once, as if the wait had timed out.
                     Err(_) => {
                         return ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())));
                     }
@@ -185,11 +193,13 @@ impl ReadRequest {
             }
             Some(answer) => ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into()))),
             None if is_stale => self.try_answer(server, &server.view()),
-            // The read was forwarded to the leader, which sent no result. This server cannot answer
-            // the read either, because its disk stores no new entries, so the read fails.
+            // The read was forwarded to the leader, which replied without a result. This server
+            // cannot compute a current result either, because a disk problem keeps it from storing
+            // new log entries. So the read fails.
             //
-            // The leader sends no result if the caller lacks permission, or if the result is too
-            // long. Check the permissions here to find out which of the two errors to return.
+            // The leader's reply has no field for an error. The result is missing either because
+            // the caller lacks permission, or because it is too long. Check the permissions here to
+            // find out which of the two errors to return.
             None if server.role().is_stuck() => {
                 let denial =
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
@@ -230,11 +240,11 @@ impl ReadRequest {
         }
     }
 
-    /// Returns the log position of this server's state at the last time that this read tried to
-    /// compute its answer.
+    /// Returns the log position of the newest state that this read has examined. The simulator uses
+    /// it to check that the answer is correct.
     ///
-    /// The final answer can come from a later position, because a blocking query may be handed an
-    /// answer that another thread has computed (`Wakeup::Answer`).
+    /// A blocking query may be woken with an answer that another thread has computed from a later
+    /// state. This position does not include that state.
     pub fn seen_at(&self) -> LogIndex {
         self.seen_at
     }
@@ -364,13 +374,12 @@ pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
     Some(view)
 }
 
-/// True if the query belongs to a feature, such as prepared queries, that the cluster has not
-/// enabled yet. A feature is enabled only once every server runs a version that supports it. A
-/// server answers these queries from its own state, because the leader may be too old to decode
-/// them.
+/// True if this server must answer `query` from its own state, because the leader may be too old to
+/// decode it.
 ///
-/// This shortcut applies to service mesh queries only once the cluster has an active CA root. Until
-/// then, as in a cluster that has only just formed, they are handled like any other read.
+/// This concerns queries for a feature that the cluster has not enabled yet, such as prepared
+/// queries. A feature is enabled only once every server runs a version that supports it. Until then
+/// it has stored no data, so the local answer cannot be outdated.
 fn needs_higher_level(query: &Query, view: &View) -> bool {
     match query {
         Query::Prepared(_) => view.system().level < LEVEL_QUERIES,

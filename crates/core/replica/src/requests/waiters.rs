@@ -21,7 +21,8 @@ use crate::requests::answer_cache::query_bytes;
 /// form a group. Groups are indexed by topic, which is the data that their answer depends on.
 #[derive(Debug)]
 pub struct Waiters<W> {
-    /// The groups by their number.
+    /// The blocking queries that are waiting. Identical queries with the same ACL token form a
+    /// group, and the key is a unique number that identifies the group.
     groups: BTreeMap<u64, Group<W>>,
     /// Maps a query to the number of the group in which identical queries wait together. The key
     /// includes the token's accessor id, because two tokens with equal permissions can lose them at
@@ -33,8 +34,8 @@ pub struct Waiters<W> {
     /// For each prefix length, the number of distinct queries that wait on a key prefix of that
     /// length. When a key changes, only its prefixes of these lengths are looked up.
     prefix_lengths: BTreeMap<usize, usize>,
-    /// The last number that was assigned. Waiting queries and the entries of `groups` share this
-    /// counter.
+    /// The counter from which each waiting query, and each group of identical queries, gets a
+    /// unique number as its id. It holds the last number that was given out.
     last_number: u64,
     waiting_count: usize,
     /// The total size of the waiting queries. Identical queries with the same ACL token count once.
@@ -47,16 +48,17 @@ pub struct Waiters<W> {
     is_announcing: bool,
 }
 
-/// The maximum number of waiting queries. The limit on connections per client address also limits
-/// them, since a connection carries one request at a time.
+/// The maximum number of blocking queries that can wait for a change on this server at the same
+/// time.
 pub const WAITING_MAX: usize = 65_536;
 
 /// The maximum total size of the waiting queries, including their names and filters. Identical
 /// queries with the same ACL token count once.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum number of events for which `published` checks whether any waiting query is affected.
-/// That check blocks the replica, so a longer list is simply assumed to affect some query.
+/// When the state changes, `published` checks whether the change affects any blocking query, and
+/// drops the change if it affects none. That check holds up the thread that applies the log. So a
+/// change with more events than this skips the check, and is queued as if it affected some query.
 const CHECKED_EVENTS_MAX: usize = 256;
 
 /// The key by which identical blocking queries are grouped. It consists of the query, the caller's
@@ -132,11 +134,12 @@ impl<W> Waiters<W> {
         self.query_bytes
     }
 
-    /// Adds a query that waits until the index of its answer is above `index`. Returns `None` if
-    /// too many queries are waiting.
+    /// Adds a blocking query that waits until the index of its answer is above `index`. Returns
+    /// `None` if too many queries are waiting.
     ///
     /// `view` must be the newest state, read while the waiters are locked, so that every later
-    /// change wakes the query. The caller must check that state before it waits.
+    /// change wakes the query. Earlier changes do not wake it. So before it waits, the caller must
+    /// check whether `view` already has a newer answer.
     pub fn register(
         &mut self,
         view: &View,
@@ -193,7 +196,8 @@ impl<W> Waiters<W> {
         self.take_wakers(group.group)
     }
 
-    /// Removes the group with this number, and returns the wakers of its queries.
+    /// Identical blocking queries wait together in a group. Removes the group whose id is `number`,
+    /// and returns the wakers of all its queries.
     fn take_wakers(&mut self, number: u64) -> Vec<W> {
         let Some(group) = self.groups.get_mut(&number) else {
             return Vec::new();
@@ -235,11 +239,12 @@ impl<W> Waiters<W> {
         self.unannounced.take()
     }
 
-    /// Records that the blocking queries have been woken for the changes from
+    /// Call this after waking the blocking queries that were affected by the changes from
     /// [`Waiters::take_unannounced`].
     ///
-    /// Always call this after waking them. Until it is called, new state changes are queued for
-    /// processing even if they affect no waiting query, which wastes work.
+    /// Between the two calls, the record of which data each query depends on is being updated, and
+    /// cannot be trusted. So every new state change is queued during that time, even one that
+    /// affects no query. Without this call, that wasted work would go on.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
@@ -345,7 +350,8 @@ impl<W> Waiters<W> {
         }
     }
 
-    /// Creates an empty group, and returns its number. Returns `None` if the waiting queries would
+    /// Creates an empty group, in which the blocking queries with the query and permissions in
+    /// `key` can wait together. Returns the group's id, or `None` if the waiting queries would
     /// exceed their size limit.
     fn add_group(&mut self, view: &View, key: (Query, Permissions)) -> Option<u64> {
         let bytes = query_bytes(&key);

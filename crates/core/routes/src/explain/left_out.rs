@@ -16,7 +16,8 @@ pub struct LeftOutInstances {
 
 #[derive(Default)]
 struct InstanceNames {
-    /// The names of the first `NAMED_INSTANCES_MAX` instances.
+    /// The names of the instances that were left out of the routes for the same reason, in the
+    /// order in which they were added. Only the first `NAMED_INSTANCES_MAX` names are kept.
     first: Vec<String>,
     /// How many instances were left out of the routes for the same reason. This can be larger than
     /// `first.len()`, because only the first few names are kept.

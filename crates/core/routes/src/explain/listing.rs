@@ -35,7 +35,8 @@ pub struct RouteRow {
     pub steps: Vec<String>,
     pub action: String,
     pub backends: Vec<BackendRow>,
-    /// True if the route cannot be served safely, and so answers every request with 503.
+    /// True if the route answers every request with 503, because its definition cannot be applied
+    /// safely. For example, an option that should restrict access may be invalid.
     pub closed: bool,
     pub needs_client_certificate: bool,
 }

@@ -72,8 +72,9 @@ pub enum Outcome {
 #[serde(default, rename_all = "PascalCase")]
 pub struct StepRow {
     pub step: String,
-    /// What this processing step of the route, such as a rewrite, does to the simulated request.
-    /// Empty if the text in `step` needs no further explanation.
+    /// A user can ask what the load balancer would do with a given request. This says what one
+    /// processing step of the matching route, such as a rewrite, would do to that request. Empty if
+    /// the step's description in `step` already says it all.
     pub effect: String,
 }
 
@@ -147,8 +148,9 @@ pub fn explain(
 }
 
 impl Walk<'_> {
-    /// Looks up the HTTP route for the request, and takes the request through it. Returns the
-    /// route's entry in the table, if one matches, and the result.
+    /// Finds the HTTP route that matches the simulated request, and simulates the route's steps and
+    /// action. Returns the route's entry in `table`, if one matches. Also returns what finally
+    /// happens to the request, such as being forwarded or refused.
     fn through_http_routes<'t>(&mut self, table: &'t Table) -> (Option<&'t Entry>, End) {
         let Found { entry, path, .. } = match table.lookup(&self.request) {
             Ok(found) => found,
@@ -349,7 +351,9 @@ impl End {
     }
 }
 
-/// True if all backends of a route get the same path.
+/// True if an HTTP request on this route is forwarded with the same path, whichever backend gets
+/// it. The paths can differ because each backend may have its own path rewrites. A TCP route has no
+/// path, so the result is false for it.
 fn has_one_path(route: &Route) -> bool {
     if route.transport.is_tcp() {
         return false;

@@ -111,12 +111,12 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    // The route `winner` got the request although `loser` ranks higher, and the checks above found
-    // no reason. The remaining reason is that an HTTPS request prefers Traefik routers with the
-    // option `tls`. So `winner` is either a router with `tls`, or a route that answers 503 or
-    // restricts access, which can take precedence even over those routers.
+    // The route `winner` got the request although `loser` ranks higher. Only the special order for
+    // HTTPS requests can explain that here. In that order, a Traefik router with the option `tls`
+    // comes before one without it. A route that answers 503 or restricts access can in turn come
+    // before the router with `tls`.
     //
-    // A router with `tls` never accepts plain HTTP, so use that to tell the two cases apart.
+    // Find out which of these two kinds `winner` is. A router with `tls` never accepts plain HTTP.
     let is_tls = false;
     let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
     if winner_accepts_plain_text {
@@ -125,9 +125,9 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     TLS_COMES_FIRST.to_owned()
 }
 
-/// True if `loser` comes before `winner` in the normal order of routes, and both are of the same
-/// kind (TCP or HTTP). `winner` then got the request by an exception, for example because `loser`
-/// has no healthy instance.
+/// `winner` is the route that got a request, and `loser` is another route for the same host. True
+/// if `loser` would normally have come first: it ranks higher, and is of the same kind (TCP or
+/// HTTP). It may have been passed over because it has no healthy instance, for example.
 fn has_overtaken(winner: &Entry, loser: &Entry) -> bool {
     winner.route.transport.is_tcp() == loser.route.transport.is_tcp()
         && loser.rank() < winner.rank()
@@ -151,9 +151,14 @@ fn failed_test<'a>(condition: &'a Condition, request: &Request<'_>) -> Option<&'
     }
 }
 
-/// Explains why `loser` ranks after `winner`, when both routes match the request. This puts
-/// `Entry::rank` into words. The priorities, best first, are `Settings`, `FabioHost`, `Traefik`,
-/// `FabioPattern` and `Fallback`.
+/// Explains why the route `loser` ranks after `winner`, when both match the request. This puts
+/// `Entry::rank` into words. Routes are ranked by where they come from, best first:
+///
+/// 1. `Settings`: the load balancer's setting `routes`.
+/// 2. `FabioHost`: a Fabio tag with an exact host name.
+/// 3. `Traefik`: a Traefik router.
+/// 4. `FabioPattern`: a Fabio tag with a wildcard host, or with no host.
+/// 5. `Fallback`: the catch-all route for the load balancer's setting `service`.
 fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
     use Priority::{FabioHost, FabioPattern, Fallback, Settings, Traefik};
 
@@ -183,9 +188,10 @@ fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
         }
         (FabioHost { .. }, Traefik(_)) => "a Fabio tag with a whole host name comes first",
         (Traefik(_), FabioPattern { .. }) => "a Traefik router comes first",
-        // Two cases remain. In the first, both routes come from Fabio tags, and the losing route's
-        // host is shorter or has a wildcard. In the second, the losing route is a TCP route that
-        // matches every connection, and the winning route matches a particular TLS server name.
+        // This arm covers two cases. In the first, both routes come from Fabio tags, and the host
+        // of `loser` is shorter than that of `winner` or has a wildcard. In the second, both are
+        // TCP routes: `loser` matches every connection, while `winner` matches a particular TLS
+        // server name.
         _ => "its host is less specific",
     };
     reason.to_owned()

@@ -54,9 +54,10 @@ impl Question {
         }
         let (listener, transport) = self.choose_listener(settings, url.scheme, url.host)?;
 
-        // The request uses TLS if the listener requires it. It also does if the URL's scheme
-        // implies TLS, as `tls://` does. This second case matters for TCP listeners, which can
-        // accept connections both with and without TLS.
+        // Work out whether the simulated request uses TLS. It does if the listener requires TLS. It
+        // also does if the URL's scheme implies TLS, as `tls://` does, which matters for TCP
+        // listeners that accept both kinds of connection. To detect such a scheme, ask whether its
+        // `transport` would accept a connection without TLS.
         let is_tls = false;
         let accepts_plain_text = transport.accepts(is_tls);
         let request = Request {

@@ -12,8 +12,10 @@ use super::{Problem, Redirect, Rewrite, joined};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Forward(Forward),
-    /// Forwards to the service that is derived from the request's host name (`service = "*"`). That
-    /// service replaces the one in the `BackendKey`.
+    /// Forwards to the service that the request's host names, such as `web` for
+    /// `web.service.consul`. The setting `service = "*"` selects this action. The `BackendKey` has
+    /// the placeholder `*` as its service, and supplies the other options for choosing and calling
+    /// instances.
     ForwardByHost(BackendKey),
     /// Responds with a redirect, or with 404 if the redirect does not apply to the request.
     Redirect(Redirect),
@@ -44,8 +46,11 @@ pub struct Split {
     pub rewrites: Vec<Rewrite>,
 }
 
-/// The share of a route's requests that one backend gets. If one backend of a route uses the
-/// variant `Weight`, all of them do. The other two variants can be mixed.
+/// The share of a route's requests that one backend gets.
+///
+/// A route divides its requests in one of two ways. Either every backend has a relative `Weight`,
+/// or the requests are divided by instance, with each backend being `EachInstance` or `Even`. The
+/// two ways use different scales, so one route never mixes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Share {
     /// The backend gets requests in proportion to this weight, compared with the weights of the
@@ -166,9 +171,10 @@ impl Forward {
     /// `healthy` returns that backend's number of usable instances. A backend without any gets a
     /// weight of zero.
     ///
-    /// The fractions in `Share::EachInstance` may add up to more than 100 %, or to less with no
-    /// `Share::Even` backend to get the remaining requests. Because weights are relative, the
-    /// fractions are then in effect scaled to 100 %.
+    /// A backend can ask for a fixed fraction of the requests for each of its instances
+    /// (`Share::EachInstance`). These fractions may add up to more than 100 %. They may also add up
+    /// to less, with no other backend to take the remainder. Because weights are relative, the
+    /// fractions are in effect scaled to 100 % in both cases.
     ///
     /// Source: Fabio 1.6, "Traffic Shaping".
     pub fn weights(&self, healthy: impl Fn(usize) -> usize) -> impl Iterator<Item = u64> {

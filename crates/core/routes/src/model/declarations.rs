@@ -76,7 +76,8 @@ pub enum Reference {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     Action(Action),
-    /// The name of a Traefik service. The name is resolved in the same way as the middleware name
-    /// in `Reference::Catalog`.
+    /// The name of a Traefik service. Its definition is looked up first in the tags of the instance
+    /// that declares the route, and then in the other instances of the same Consul service. Last
+    /// come the other Consul services that share their Traefik definitions.
     Service(String),
 }

@@ -218,7 +218,9 @@ pub(super) fn escape(text: String, is_allowed: fn(u8) -> bool) -> String {
         .collect()
 }
 
-/// True if a segment is `..` once an application has decoded the path and dropped its parameters.
+/// True if the service behind the load balancer might read a segment of `path` as `..`, and so
+/// leave the intended directory. This includes disguised forms: percent-encoded ones such as
+/// `%2e%2e`, and `..;x`, in which some web servers ignore everything from the semicolon on.
 fn climbs(path: &str) -> bool {
     if !path.contains("..") && !path.contains('%') {
         return false;

@@ -99,18 +99,23 @@ impl Route {
             && !self.leads_back(request)
     }
 
-    /// True if the route's action would redirect a request to its own URL, as a redirect to HTTPS
-    /// does behind a proxy that terminates TLS. The next route then gets the request.
+    /// True if this route would redirect `request` to the URL that the client has just requested,
+    /// which would make the client loop. The load balancer then skips this route and tries the next
+    /// one.
+    ///
+    /// For example, a route may redirect plain HTTP to HTTPS. If a proxy in front of the load
+    /// balancer terminates TLS, even a client that uses HTTPS arrives over plain HTTP, and matches
+    /// that route.
     pub fn leads_back(&self, request: &Request<'_>) -> bool {
         let Action::Redirect(redirect) = &self.action else {
             return false;
         };
         let is_template = matches!(redirect.target, RedirectTarget::Template(_));
         let is_rewrite = |step: &Step| matches!(step, Step::Rewrite(_));
-        // If the redirect's target is a URL template, `redirect.apply` returns `None` when the
-        // target equals the request's own URL. But `apply` expects the path after the route's
-        // rewrites, and `request` has the original path. So a route that rewrites paths is never
-        // reported as redirecting to itself.
+        // For a redirect to a URL template, `redirect.apply` returns `None` if the target equals
+        // the request's own URL. But `apply` needs the path after the route's rewrites, and
+        // `request` has the original path. So the loop cannot be detected here for a route with
+        // rewrites, and this function returns false for it.
         is_template && !self.steps.iter().any(is_rewrite) && redirect.apply(request).is_none()
     }
 

@@ -123,7 +123,9 @@ pub struct ForwardAuth {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthServer {
-    /// A URL that starts with `http://` or `https://`, and that the operator's settings allow.
+    /// The `http://` or `https://` URL of the server that decides whether a request is
+    /// authenticated. A service's tags may name only URLs that the load balancer's setting
+    /// `allowed_auth_urls` permits.
     Url(String),
     Service {
         backend: BackendKey,
@@ -158,8 +160,12 @@ impl Step {
         }
     }
 
-    /// True if the step is an allow list or a deny list that refuses requests which have passed
-    /// through the address `hop`. A trusted proxy does not have to be in an allow list.
+    /// True if this middleware is an IP allow list or deny list that refuses the address `hop`.
+    /// Routes from Fabio tags apply their lists to every address that a request has come through,
+    /// as Fabio does.
+    ///
+    /// `is_trusted` says that `hop` is one of the load balancer's trusted proxies. Such a proxy
+    /// only passes on the requests of others, so it need not be in an allow list.
     pub fn refuses_hop(&self, hop: IpAddr, is_trusted: bool) -> bool {
         let is_exempt = is_trusted && matches!(self, Step::Allow(_));
         !is_exempt && self.refuses_client(hop)

@@ -98,13 +98,15 @@ pub enum Problem {
     TooMany { what: &'static str, max: usize },
 }
 
-/// What a problem means for the route that it concerns.
+/// What the load balancer does with a route whose service tags have caused a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
     /// The route still serves requests. It may ignore an option or behave differently than its tags
     /// ask, as the warning's message explains.
     Served,
-    /// The route answers 503.
+    /// The route stays in the routing table, but answers every request with 503. This is used if
+    /// serving the route could be unsafe, for example because an option that restricts access is
+    /// invalid.
     Closed,
     /// The route is not added to the routing table, so it matches no requests.
     Dropped,

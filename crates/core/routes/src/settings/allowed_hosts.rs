@@ -55,16 +55,19 @@ impl AllowedHosts {
         if any_overlaps(service_patterns, pattern) {
             return Claim::Part;
         }
-        // `service` may use some of the hosts that `pattern` matches, if those hosts are open to
-        // all services (`self.shared`). The exception is a pattern whose hosts are all set aside
-        // for particular services (`self.reserved`).
+        // `self.shared` lists host patterns that any service may use, such as `*.example.org`.
+        // `self.reserved` takes hosts out of those for particular services, such as
+        // `pay.example.org`. So `service` may use part of `pattern` if it overlaps `shared`, unless
+        // `reserved` covers all of it.
         if any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern) {
             return Claim::Part;
         }
         Claim::Nothing
     }
 
-    /// Returns the first service whose own entry in `allowed_hosts` covers the whole pattern.
+    /// Returns the first service for which the setting `allowed_hosts` reserves every host that
+    /// matches the host pattern `pattern`. The entry `*`, which applies to all services, is not
+    /// considered.
     pub fn owner(&self, pattern: &str) -> Option<&str> {
         self.by_service
             .iter()

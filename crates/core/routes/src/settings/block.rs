@@ -203,8 +203,9 @@ impl<'a> Block<'a> {
         )
     }
 
-    /// Builds the error for a missing key. Such a key has often been misspelled, so the error
-    /// points to a similar unread key if there is one.
+    /// Builds the error for a required key that is missing from this configuration block. The user
+    /// may have misspelled the key. So if the block has a similar key that the parser has not asked
+    /// for, the error mentions it.
     fn missing(&self, key: &str) -> SettingsError {
         let unread = self
             .members

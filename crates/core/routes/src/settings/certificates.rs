@@ -40,7 +40,8 @@ pub struct AcmeSettings {
     pub external_account: Option<ExternalAccount>,
     /// The KV prefix under which balancers share their ACME data. It always ends with a slash.
     pub key_prefix: String,
-    /// The maximum number of host names for which a first certificate is ordered within one week.
+    /// The maximum number of new host names for which certificates are ordered from the ACME CA
+    /// within one week. Renewing the certificate of a host name does not count.
     pub max_new_certificates: u32,
 }
 

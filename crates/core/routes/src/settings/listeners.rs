@@ -14,8 +14,9 @@ use crate::model::Transport;
 pub struct Listener {
     pub name: String,
     pub address: SocketAddr,
-    /// True if the listener only forwards raw TCP connections. If false, it serves HTTP, but a TCP
-    /// route can still take over a TLS connection.
+    /// True if the listener only forwards raw TCP connections. If false, it serves HTTP. Even then,
+    /// a TLS connection is forwarded as raw TCP if the server name in its handshake matches a TCP
+    /// route.
     pub is_tcp: bool,
     /// True if every client must start with a TLS handshake. If this is false for a TCP listener,
     /// its routes decide whether TLS is used.
@@ -150,8 +151,8 @@ fn check_unique(
 /// it serves TLS in two cases:
 ///
 /// - The setting `cert_file` is present.
-/// - Other settings name certificate files, and no other listener can terminate TLS. Certificates
-///   from ACME do not count, which is why this calls `has_files` and not `has_certificates`.
+/// - The setting `certificates` or `certificate_dir` names certificate files, and no other listener
+///   can terminate TLS. The files would otherwise go unused.
 fn listen_has_tls(top: &Block<'_>, tls: &TlsSettings, other_listeners: &[Listener]) -> bool {
     if top.has("listen_https") {
         return false;

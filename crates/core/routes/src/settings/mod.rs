@@ -75,8 +75,9 @@ pub struct TagSettings {
     pub allowed_hosts: Option<AllowedHosts>,
     /// The files with users and passwords that tags may name for authentication.
     pub allowed_user_files: Vec<String>,
-    /// The URLs that tags may use for forward authentication. Each entry also allows all paths
-    /// below its own.
+    /// A service's Traefik tags can ask the load balancer to have each request approved by an
+    /// authentication server (forward authentication). These are the URLs that the tags may give
+    /// for that server. Each entry also allows all paths below its own.
     pub allowed_auth_urls: Vec<String>,
 }
 
@@ -88,12 +89,13 @@ pub struct SplitBlock {
     /// The load balancer's advanced settings, such as routes from tags and certificates. `None` if
     /// the configuration block uses none of them.
     pub front_door: Option<Settings>,
-    /// What remains of the `load_balancer` block after removing the settings that this crate reads.
-    /// It is passed to `LoadBalancer::parse`.
+    /// What remains of the `load_balancer` block after removing the advanced settings that this
+    /// crate reads. It is passed to `LoadBalancer::parse`, which reads the basic settings.
     ///
-    /// If the block uses any of this crate's settings (`front_door` is `Some`), `routes` is removed
-    /// too. The user may then omit `listen` and `service`, but `LoadBalancer::parse` requires both,
-    /// so they are filled in. A missing `service` becomes the placeholder `NO_SERVICE`.
+    /// If the block uses any advanced setting, this crate takes over all routing. So `routes` is
+    /// removed as well, and the user may omit `listen` and `service`. `LoadBalancer::parse`
+    /// requires both, so they are filled in. A missing `service` becomes the placeholder
+    /// `NO_SERVICE`.
     pub rest: Value,
 }
 
@@ -108,9 +110,9 @@ impl Settings {
     pub fn is_used_by(block: &Value) -> bool {
         let has_front_door_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
-            // `routes` may be a single object instead of a list of objects. Only this crate can
-            // parse that form, and `LoadBalancer::parse` cannot. So a single object counts as using
-            // an advanced setting.
+            // `routes` may be written as a single object instead of a list of objects.
+            // `LoadBalancer::parse`, which reads simple `load_balancer` blocks, cannot parse that
+            // form. So return true for it, which makes this crate read the routes instead.
             other => other.is_some_and(Value::is_object),
         };
         has_front_door_routes
@@ -121,8 +123,10 @@ impl Settings {
     }
 
     /// Splits a `load_balancer` configuration block into the advanced settings that this crate
-    /// reads, and the basic ones for `LoadBalancer::parse`. A key that was repeated in the
-    /// configuration must be given as a list of its values.
+    /// reads, and the basic ones for `LoadBalancer::parse`.
+    ///
+    /// A configuration file may repeat a key within the block. The caller must already have merged
+    /// the values of such a key into one list.
     ///
     /// # Errors
     /// Returns an error for the first advanced setting that is invalid.
@@ -293,8 +297,9 @@ impl Default for TagSettings {
     }
 }
 
-/// True if an entry of the setting `routes` has a key other than `host`, `path` and `service`. The
-/// basic load balancer supports only those three, so such a route needs this crate's routing.
+/// True if an entry of a load balancer's setting `routes` has a key other than `host`, `path` and
+/// `service`. `LoadBalancer::parse` understands only those three. A route with any other key needs
+/// the full routing table that this crate implements, which is called a front door.
 fn needs_front_door(route: &Value) -> bool {
     let is_plain_key = |key: &String| matches!(key.as_str(), "host" | "path" | "service");
     route

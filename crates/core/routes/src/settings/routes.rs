@@ -26,7 +26,9 @@ struct RouteReader<'a> {
     fallback: BackendKey,
 }
 
-/// Returns the routes of the `load_balancer` block `top`, followed by its catch-all routes.
+/// Reads the routes of the `load_balancer` configuration block `top`. The result starts with the
+/// entries of its setting `routes`. If the block has the setting `service`, routes that send all
+/// remaining requests to that service follow.
 pub(super) fn read(
     top: &mut Block<'_>,
     settings: &Settings,
@@ -38,9 +40,9 @@ pub(super) fn read(
         subset: subset(top)?,
         ..BackendKey::default()
     };
-    // The top-level settings `tags` and `filter` select among the instances of the top-level
-    // `service`, so they have no effect if `service` is missing. The checks below report that as an
-    // error in two cases: if `routes_from_tags` is on, or if the setting `routes` is missing too.
+    // The settings `tags` and `filter` at the top level of the `load_balancer` block select among
+    // the instances of its `service`. If `service` is missing, they have no effect, which is
+    // probably a mistake in the configuration.
     let has_unused_subset = fallback.service.is_empty() && fallback.subset != Subset::All;
     if has_unused_subset && settings.routes_from_tags {
         let reason = "and filter do not select the services with routing tags; use allowed_hosts";
@@ -64,8 +66,12 @@ pub(super) fn read(
 }
 
 impl RouteReader<'_> {
-    /// Returns the catch-all routes for the setting `service`. There is normally one, but with
-    /// `protocol = "tcp"` each of `listen` and `listen_https` gets its own.
+    /// Returns the routes that send all otherwise unmatched traffic to the service in the load
+    /// balancer's setting `service`.
+    ///
+    /// For HTTP, one route covers all listeners. With `protocol = "tcp"`, each of `listen` and
+    /// `listen_https` gets its own route, because a TCP route either decrypts TLS or does not, and
+    /// the two listeners differ in that.
     fn fallback_routes(&self) -> Vec<Route> {
         let action = match self.fallback.service.as_str() {
             "" => return Vec::new(),

@@ -13,13 +13,17 @@ use crate::model::{
     LimitKey, RateLimit, Redirect, RedirectStatus, RedirectTarget, Rewrite, Step, User, is_token,
 };
 
-/// Takes the place of a key in an error that concerns a block as a whole.
+/// `Block::error` takes the key of the setting that is wrong, to name it in the message. Pass this
+/// value as the key if the mistake concerns the whole configuration block, and no single setting in
+/// it.
 const WHOLE_BLOCK: &str = "";
 
 /// The name of a header, in lower case.
 struct HeaderName(String);
 
-/// Reads the block `middlewares`, and returns the steps of each middleware by its name.
+/// Reads the configuration block `middlewares`, in which the operator defines middlewares that
+/// routes can refer to by name. Returns a map from each name to the things that the middleware does
+/// to a request, such as checking a password or rewriting the path.
 pub(super) fn read_named(
     top: &mut Block<'_>,
     https_port: Option<u16>,

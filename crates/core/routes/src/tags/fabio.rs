@@ -35,8 +35,9 @@ struct RouteOptions {
     /// True for `proto=tcp` or `proto=tcp+sni`.
     has_tcp_proto: bool,
     backend: BackendKey,
-    /// The route's IP allow and deny lists, and any invalid options that make it answer 503. A
-    /// request passes through these before the authentication in `auth`.
+    /// The route's IP allow and deny lists, which are checked before the authentication in `auth`.
+    /// This also holds a `Part::Closed` marker for each invalid option that may have been meant to
+    /// restrict access. Any such marker makes the route answer all requests with 503.
     parts: Vec<Part>,
     auth: Vec<Part>,
     strip: Option<String>,
@@ -118,9 +119,10 @@ fn build_route(
     mut options: RouteOptions,
 ) -> Result<DeclaredRoute, Problem> {
     if raw_source.len() > ROUTING_TAG_BYTES_MAX {
-        // A tag that is too long normally becomes a route that answers 503. But here even its host
-        // and path (`raw_source`) are too long to parse. It is then unknown which requests the
-        // route should match, so no route is created.
+        // If a tag is longer than `ROUTING_TAG_BYTES_MAX`, its options are not parsed. One of them
+        // might restrict access, so the tag normally becomes a route that answers 503. But here the
+        // tag's host and path (`raw_source`) alone exceed the limit. It is then unknown which
+        // requests that route should match, so no route is created.
         return Err(too_long());
     }
     let expanded_source = match reader.settings.datacenter.as_str() {

@@ -14,9 +14,10 @@ use super::series::Counts;
 /// The calls from one service to another count as failing if at least this percentage of the recent
 /// ones failed. There must also be at least `BAD_CALLS_MIN` recent errors.
 const ERRORS_PERCENT_MIN: u64 = 5;
-/// A service may make so few calls that it never has `BAD_CALLS_MIN` recent errors. Its calls still
-/// count as failing if that many failed in a row, and at least this percentage of the recent ones
-/// failed.
+/// The calls from one service to another normally count as failing only if the last few seconds had
+/// at least `BAD_CALLS_MIN` errors. A service that calls rarely never reaches that number. So its
+/// calls also count as failing if `BAD_CALLS_MIN` calls failed in a row over a longer time, and at
+/// least this percentage of the calls in the last few seconds failed.
 const STREAK_ERRORS_PERCENT_MIN: u64 = 50;
 /// After this long without a failed call, the count of consecutive errors starts again from zero.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -25,9 +26,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     last_error_at: Duration,
-    /// The calls since the last successful one, as counted by the proxies of the calling and the
-    /// called service. If both proxies report the same failed call, `Counts::errors` counts it as
-    /// one error.
+    /// The counts of the calls that have failed in a row since the last successful call. This adds
+    /// up the reports from the proxies of both the calling and the called service. Use
+    /// `Counts::errors` to get the number of failed calls, because both proxies may have counted
+    /// the same failure.
     streak: Counts,
     outage: Option<Outage>,
 }
@@ -35,9 +37,11 @@ pub(super) struct Failures {
 /// A period during which the calls from one service to another count as failing.
 #[derive(Debug)]
 struct Outage {
-    /// Since when and why the calls fail.
+    /// The time at which the calls from the calling to the called service began to fail, and the
+    /// cause.
     failing: Failing,
-    /// When the outage ends, unless more errors extend it.
+    /// The time at which the calls between the two services stop counting as failing. Each report
+    /// of further errors can postpone it.
     until: Duration,
 }
 
@@ -45,8 +49,9 @@ struct Outage {
 pub(super) struct Observation {
     pub counts: Counts,
     pub cause: FailureCause,
-    /// The time within which the proxy that sent these counts will report again if calls keep
-    /// failing.
+    /// A proxy keeps sending reports to the leader while calls fail. This is the longest expected
+    /// gap between those reports. If no further error is reported within this time, the leader can
+    /// conclude that the calls have recovered.
     pub repeats_within: Duration,
 }
 
@@ -82,15 +87,15 @@ impl Failures {
             return;
         }
 
-        // Decide until when the calls between the two services count as failing. If the calling
-        // service makes calls only rarely, they count as failing for twice the time between the
-        // last two errors. Otherwise the called service would seem to recover between two failed
-        // calls.
+        // Decide until when the calls between the two services count as failing. Normally that is
+        // until the proxy's next report is due. But if calls are so rare that errors arrive further
+        // apart than reports, the called service would seem to recover between two failed calls. In
+        // that case, wait for twice the time between the last two errors.
         let streak_errors = self.streak.errors();
-        // A service that makes few calls also produces few errors, so its outage must outlast the
-        // long gaps between them. Recognize that case by two signs: this report contains only a few
-        // errors, and it continues a run of errors from earlier reports, with no successful call in
-        // between.
+        // Find out whether the calling service makes calls only rarely. If so, its calls must keep
+        // counting as failing during the long gaps between errors. There are two signs of rare
+        // calls: the proxy has just reported only a few errors, and they continue a run of errors
+        // from earlier reports, with no successful call in between.
         let continues_streak = streak_errors > errors;
         let calls_are_rare = errors < BAD_CALLS_MIN && continues_streak;
         let keep_open_for = if calls_are_rare {
@@ -99,10 +104,12 @@ impl Failures {
             Duration::ZERO
         };
         let mut until = at.now + keep_open_for.max(observation.repeats_within);
-        // The proxies of the calling and the called service may both report the same failed call.
-        // The second report then looks like a new error right after the first. The end of the
-        // outage, `until`, can depend on the gap between the last two errors, so this tiny gap
-        // could end the outage too early. Never let a repeated report shorten the outage.
+        // `until` is the time up to which the calls between the two services count as failing. If
+        // calls are rare, it lies twice the gap between the last two errors in the future.
+        //
+        // The proxies of both services may report the same failed call. The second report then
+        // looks like a new error after a tiny gap, which would make `until` too early. So if a
+        // report adds no new error, do not let it bring the end of the outage forward.
         let is_repeated_report = streak_errors == streak_errors_before;
         if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);
@@ -167,8 +174,8 @@ impl Failures {
             .map(|outage| outage.failing)
     }
 
-    /// True if the last failed call is so long ago that the recorded errors can be forgotten. To
-    /// find out whether calls count as failing right now, use `current` instead.
+    /// True if no call between the two services has failed for `PAUSE_MAX`, so that this record of
+    /// their errors can be discarded.
     pub fn is_over(&self, now: Duration) -> bool {
         now > self.last_error_at + PAUSE_MAX
     }

@@ -38,9 +38,10 @@ const PAIRS_BY_MINUTE_MAX: u64 = 250;
 /// The time within which a proxy is expected to report again while calls keep failing. It reports
 /// every two seconds, so this leaves a margin for delays.
 const ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(5);
-/// The time within which a proxy of an older Tribune version is expected to report again while
-/// calls keep failing. It reports only every ten seconds, so this is longer than
-/// `ERRORS_REPEAT_WITHIN`.
+/// A mesh proxy keeps reporting to the leader while calls fail. If no further error is reported in
+/// time, the leader concludes that the calls have recovered. This is the time that it allows a
+/// proxy of an older Tribune version. Those proxies report only every ten seconds, so it is longer
+/// than `ERRORS_REPEAT_WITHIN`.
 const EARLIER_ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(12);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 const NO_LATENCIES: Option<&Latencies> = None;
@@ -107,10 +108,10 @@ impl Traffic {
 
     /// Adds the calls that the reporting proxy has received from other services.
     fn add_received(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
-        // The leader keeps statistics for each (caller, called service) pair, up to a limit.
-        // `pairs_max` is the total number of pairs, across all services, up to which new callers of
-        // this service are stored by name. Beyond it, the new callers are counted together under
-        // the name `*`.
+        // The leader keeps statistics for each (caller, called service) pair. It limits both the
+        // total number of pairs and the number of callers of one service. `pairs_max` combines the
+        // two limits: it is the total at which either one would be reached by adding callers of
+        // `report.service`. Further callers are counted together under the name `*`.
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
             let calls = &received.calls;
@@ -140,8 +141,9 @@ impl Traffic {
                 datacenter: sent.datacenter.clone(),
                 ..Pair::local(&sent.destination, &report.service)
             };
-            // Get the key under which to count the calls between these two services. `send` limits
-            // how many pairs of services it stores, so the returned key can differ from `pair`.
+            // Record that the reporting service has sent calls to this destination, and get the key
+            // under which to count them. The key is normally `pair`. If the leader has no room to
+            // track another pair of services, both names in the key are `*`.
             let pair = self.pairs.send(at.now, pair);
             let observation = Observation {
                 counts: Counts {
@@ -275,12 +277,15 @@ impl Traffic {
         let window_s = 59 * 60 + now_s % 60;
         let recorded_for_s = led_for_s.min(window_s);
         let recorded_since_s = now_s.saturating_sub(recorded_for_s);
-        // `dropped_until_s` lies in the future if the wall clock was set back.
+        // To save memory, the leader has discarded its call statistics up to the wall time
+        // `dropped_until_s`, so the history cannot start before that. Cap that time at the present,
+        // because it lies in the future if the wall clock has been set back.
         let kept_since_s = self.dropped_until_s.min(now_s);
         recorded_since_s.max(kept_since_s)
     }
 
-    /// Returns a pair's calls of the last hour, with one data point for every `step_s` seconds.
+    /// Returns the last hour's statistics on the calls from `pair.source` to `pair.destination`,
+    /// with one data point for every `step_s` seconds.
     fn history(&self, pair: &Pair, step_s: u64) -> CallHistory {
         let mut points = SortedMap::<u64, Tally>::new();
         for (start_s, tally) in self.hour.steps(pair) {

@@ -13,8 +13,9 @@ use std::time::Duration;
 use tribune_sorted::SortedMap;
 use tribune_state::config_entry::WILDCARD;
 
-/// The maximum number of (caller, called service) pairs that are tracked from the reports of called
-/// services. It allows twenty callers for each of a thousand services.
+/// Each mesh proxy tells the leader which services call the proxy's own service. This is the
+/// maximum number of (caller, called service) pairs that the leader stores from those reports. It
+/// allows twenty callers for each of a thousand services.
 const PAIRS_MAX: usize = 20_000;
 /// The maximum number of callers that are tracked for one service, so that a single service cannot
 /// use up `PAIRS_MAX`.
@@ -23,8 +24,10 @@ pub(super) const CALLERS_MAX: usize = 2000;
 /// service are counted together, under the pair (`*`, service). Those pairs need room too, so they
 /// may be added until the total reaches this higher limit.
 const PAIRS_WITH_WILDCARDS_MAX: usize = PAIRS_MAX + CALLERS_MAX;
-/// The maximum number of (caller, called service) pairs that are tracked although only the caller's
-/// proxy has reported them.
+/// The leader normally learns of a (caller, called service) pair from the called service's proxy.
+/// This is the maximum number of pairs that it knows only from the caller's proxy. They have their
+/// own limit, so that a caller's unverified claims cannot displace pairs that a called service has
+/// confirmed.
 const UNCONFIRMED_PAIRS_MAX: usize = 5000;
 /// Sometimes the leader learns of calls to a service only from the caller's proxy, because the
 /// called service's proxy does not report them. This is the maximum number of called services that
@@ -88,9 +91,10 @@ impl Pair {
 pub(super) struct Pairs {
     /// The (caller, called service) pairs that the called service's proxy has reported.
     confirmed: Sightings,
-    /// The (caller, called service) pairs whose calls were reported to the leader by the caller's
-    /// proxy, at a time when the called service's proxy had not reported any. They are grouped by
-    /// the caller's name.
+    /// The (caller, called service) pairs that the leader first learned of from the caller's proxy,
+    /// grouped by the caller's name. They are kept apart from `confirmed`, so that they cannot
+    /// displace pairs that a called service's proxy has reported. A pair is removed after
+    /// `UNCONFIRMED_SILENCE_MAX` without an update.
     unconfirmed: SortedMap<String, Sightings>,
     /// The total number of entries in all inner maps of `unconfirmed`.
     unconfirmed_count: usize,
@@ -98,7 +102,8 @@ pub(super) struct Pairs {
 
 type Sightings = SortedMap<Arc<Pair>, Sighting>;
 
-/// What the reports of proxies have said about one pair of services.
+/// What the leader knows about one service calling another: when a proxy last reported such calls,
+/// and whether the called service's proxy has seen and allowed them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sighting {
     reported_at: Duration,
@@ -110,17 +115,22 @@ pub(super) struct Sighting {
 }
 
 impl Sighting {
-    /// For a service A that calls a service B, returns true if B's proxy has recently told the
-    /// leader that it gets calls from A.
+    /// `self` is the leader's record of one service calling another. Returns true if the called
+    /// service's proxy has recently reported those calls. Returns false if that proxy has gone
+    /// silent, or if only the caller's proxy has reported them.
     pub fn is_reported(self, now: Duration) -> bool {
         self.is_confirmed && now < self.reported_at + REMINDER_PAUSE_MAX
     }
 }
 
 impl Pairs {
-    /// Returns how many (caller, called service) pairs `self.confirmed` may hold in total while new
-    /// callers of the service `destination` are recorded. The result enforces both the overall
-    /// limit and the limit on the callers of one service.
+    /// `self.confirmed` holds the (caller, called service) pairs that the proxies of called
+    /// services have reported. This returns the size up to which that map may grow while new
+    /// callers of `destination` are added.
+    ///
+    /// The result is at most `PAIRS_MAX`. It is also at most the number of pairs of all other
+    /// services plus `CALLERS_MAX`, which keeps `destination` from getting more than `CALLERS_MAX`
+    /// callers.
     ///
     /// This function scans all known callers of `destination`. So call it once for a proxy's whole
     /// list of callers, and pass the result to each call of `receive`.
@@ -139,8 +149,9 @@ impl Pairs {
     /// Records a (caller, called service) pair that the called service's proxy has reported.
     /// Returns the key under which to count the calls.
     ///
-    /// If `pairs_max` pairs are already tracked, the key has `*` as the caller. As a last resort,
-    /// it has `*` as the called service too.
+    /// If the pair is new and `pairs_max` pairs are already stored, the key has `*` as the caller.
+    /// If there is no room for that key either, because `PAIRS_WITH_WILDCARDS_MAX` pairs are
+    /// stored, both names in the key are `*`.
     pub fn receive(
         &mut self,
         now: Duration,
@@ -210,10 +221,10 @@ impl Pairs {
     /// when a proxy last reported it.
     pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
         let mut found = SortedMap::new();
-        // If the proxies at both ends have reported calls between two services, that pair of
-        // services can be in both `unconfirmed` and `confirmed`. Prefer the record in `confirmed`,
-        // which comes from the called service's proxy. It is inserted last, so it overwrites the
-        // caller's record.
+        // `unconfirmed` holds the pairs of services that the caller's proxy has reported, and
+        // `confirmed` those that the called service's proxy has reported. A pair can be in both.
+        // Prefer the record in `confirmed`, because only the called service's proxy knows whether
+        // the calls were allowed. That record is inserted last, so it overwrites the other.
         for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.confirmed) {
             if is_wanted(pair) {
                 found.insert(&**pair, *sighting);

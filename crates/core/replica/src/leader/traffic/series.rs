@@ -37,8 +37,11 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
             .retain(|step| (step.start_s..step.start_s + STEPS * STEP_S).contains(&now_s));
     }
 
-    /// Adds calls between the two services of `pair` to the time interval that contains `now_s`.
-    /// Call `advance` first, which keeps the intervals in order if the clock was set back.
+    /// This series divides time into intervals of `STEP_S` seconds. Adds calls between the two
+    /// services of `pair` to the interval that contains `now_s`.
+    ///
+    /// Call `advance` first. If the clock was set back, it removes the intervals that lie in the
+    /// future. Otherwise this function would append an earlier interval after a later one.
     pub fn add(
         &mut self,
         now_s: u64,
@@ -133,7 +136,8 @@ impl Tally {
 pub(super) struct Counts {
     /// The calls that the destination received and allowed.
     pub received: u64,
-    /// The calls that the destination counted as errors.
+    /// The number of failed calls, as counted by the called service's proxy. A call fails, for
+    /// example, if its response has a 5xx status or a gRPC error.
     pub error_responses: u64,
     /// The failed calls that are counted twice: in `error_responses` by the called service's proxy,
     /// and in `unanswered` by the caller's proxy. This happens if the caller had already given up
@@ -143,7 +147,7 @@ pub(super) struct Counts {
     pub denied: u64,
     /// The calls that the source made, including those that failed.
     pub sent: u64,
-    /// The error responses that the source received.
+    /// The number of error responses that the calling service's proxy received.
     pub returned_errors: u64,
     /// The calls that the source attempted, but that never arrived at the destination.
     pub unreached: u64,
@@ -174,9 +178,9 @@ impl Counts {
         // of the two counts.
         let arrived = self.received.max(self.failed_at_source());
         let requests = arrived.saturating_add(self.unreached);
-        // Find out whether the called service's proxy reports its calls to the leader at all. Calls
-        // that it has denied are not included in this function's result, but they do show that it
-        // reports.
+        // The count in `requests` is reliable only if the called service's proxy reports to the
+        // leader. If that proxy has reported neither allowed nor denied calls, assume that it does
+        // not report at all, and fall back on the count of the caller's proxy, `sent`.
         let destination_reports = self.received > 0 || self.denied > 0;
         if destination_reports {
             requests
@@ -192,25 +196,28 @@ impl Counts {
     /// two sides' counts may count a failure twice. To limit the overcount, that sum is capped at
     /// the number of calls that reached the called service.
     pub fn errors(self) -> u64 {
-        // Compute an upper bound for the failures at the called service: the number of calls that
-        // reached it. Its proxy reports that number as `received`, but the report may be late.
-        // Calls that got no complete response (`unanswered`) or an error response
-        // (`error_responses`) also reached the service, so use the highest of the three counts.
+        // Below, the error counts of the proxies at both ends are added up, which may count a
+        // failure twice. So cap the sum at `errors_max`, the number of calls that reached the
+        // called service. That service's proxy reports the number as `received`, but its report may
+        // be late. `unanswered` and `error_responses` also count only calls that reached the
+        // service, so use the highest of the three.
         let errors_max = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         let failed_after_arrival = self
             .error_responses
             .saturating_add(only_unanswered)
             .min(errors_max);
-        // If the called service's proxy has not reported its errors, the caller's proxy has counted
-        // more failed calls, so use the higher count. Then add the calls that never reached the
-        // called service.
+        // `failed_after_arrival` relies on the called service's proxy, so it is too low if that
+        // proxy has not reported its errors. `failed_at_source()` counts the same failures as the
+        // caller's proxy saw them. Use the higher of the two, and add the calls that never reached
+        // the called service.
         failed_after_arrival
             .max(self.failed_at_source())
             .saturating_add(self.unreached)
     }
 
-    /// The number of calls that arrived at the destination, and that the source saw fail.
+    /// The number of calls that reached the called service and then failed, as counted by the
+    /// caller's proxy.
     fn failed_at_source(self) -> u64 {
         self.unanswered.saturating_add(self.returned_errors)
     }

@@ -86,7 +86,9 @@ pub(crate) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
 /// a member that has passed it on.
 ///
 /// # Errors
-/// Fails if the message shows that this server has outdated data and must stop.
+/// Fails if this server must stop. For example, the message may show that an operator has rebuilt
+/// the cluster without this server after an outage. This server's log then belongs to the abandoned
+/// cluster, and cannot be brought up to date.
 pub(crate) fn receive(
     replica: &mut ReplicaState,
     from: u64,
@@ -127,10 +129,12 @@ pub(crate) fn receive(
             refuse_other(replica, &hello, refusal, effects);
             return Ok(());
         }
-        // The `Hello` message describes a server of a cluster that an operator has rebuilt without
-        // this server. Normally this server would stop, because its data is outdated. But its own
-        // cluster still has a leader, and clients may be using it. So keep running, and refuse to
-        // accept the other server as a member.
+        // After an outage, an operator can rebuild a cluster from the data of one surviving server.
+        // The `Hello` message describes a server of such a rebuilt cluster, and this server was
+        // left out. Normally this server would stop, because its data is outdated.
+        //
+        // But the servers that were left out have come back and have a leader, so clients may be
+        // using them. Keep running, and refuse the server of the rebuilt cluster.
         Comparison::Outdated(_) if has_leader => {
             refuse_other(replica, &hello, Refusal::Divided, effects);
             return Ok(());
@@ -290,7 +294,10 @@ pub(crate) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     }
 
     let gossip_tag = cluster::tag(replica, &members);
-    // Both calls fail if this server must drop its data and join another cluster.
+    // This server may have started an empty cluster of its own, or be stuck in an attempt to form
+    // one, although the gossip pool contains a working cluster. These two calls check for that. If
+    // it is the case, they return an error that makes this server drop its data and join the
+    // working cluster.
     cluster::give_way(replica, &members, gossip_tag)?;
     cluster::give_up_forming(replica, &members)?;
 
@@ -505,7 +512,9 @@ fn propose_member_changes(
             changes.push((id, MemberChange::Remove));
         }
     }
-    // Raise the data format even if no member changes, as after an upgrade of all servers.
+    // Switch the cluster to a newer data format if all members and the servers in `added` support
+    // it. Do this even if no member is added or removed, because the existing servers may have been
+    // upgraded.
     autopilot::raise_level(replica, members, &added);
 
     // The caller writes the returned records of the new servers to the replicated state. Writing
@@ -518,7 +527,8 @@ fn propose_member_changes(
 
 /// What the leader does with a server that is not a member and has asked to join.
 enum JoinVerdict<'a> {
-    /// Add the server, and remove the members whose place it takes.
+    /// Add the joining server. Also remove the members in `replaced`, which have stopped running
+    /// and have the same name, address or node id as the joining server.
     Add {
         replaced: Vec<&'a ServerRow>,
     },
@@ -568,8 +578,9 @@ fn judge_newcomer<'a>(
         JoinVerdict::Refuse(Refusal::in_use(running, newcomer))
     } else {
         // The joining server has the name, address or node id of a member that still seems to be
-        // running. It may be that member, just restarted without its data, so wait instead of
-        // refusing it.
+        // running. It may be that very member, just restarted without its data. So neither add nor
+        // refuse it yet. If the member stays silent, a later call lets the joining server replace
+        // it.
         JoinVerdict::Ignore
     }
 }

@@ -27,8 +27,9 @@ use crate::disk_health::DiskHealth;
 use crate::known_servers::GONE_AFTER;
 use crate::leader::Leader;
 
-/// The interval between the health checks that can mark a member as unhealthy. Checking more often
-/// would let a single late message make a member unhealthy too easily.
+/// The interval between the health checks that can mark a member as unhealthy. A single late
+/// message makes a member look unhealthy for a moment. With checks this far apart, such a moment is
+/// unlikely to be noticed.
 const HEALTH_EVERY: Duration = Duration::from_secs(1);
 /// A server that is silent for this time is removed, if another one has replaced it.
 const REMOVE_AFTER: Duration = Duration::from_secs(60);
@@ -104,8 +105,9 @@ fn is_healthy(
     // A follower is always silent between two heartbeats, so that interval is added to the limit.
     let silence_max = settings.last_contact_threshold + replica.clock.heartbeat_interval();
     let meets_contact_threshold = is_own || now.saturating_sub(contact_at) <= silence_max;
-    // An operator can set `last_contact_threshold`, the time for which a server may be silent, to a
-    // very high value. So also require `is_responsive`, which has a fixed time limit.
+    // An operator can set `last_contact_threshold` so high that a dead server would count as
+    // healthy for a long time. So a healthy server must also pass `is_responsive`, which has a
+    // fixed limit on how long the server may be silent.
     is_responsive(replica, id, now)
         && meets_contact_threshold
         && replica
@@ -161,7 +163,9 @@ pub(super) fn promotions(
     let mut promotions = Vec::new();
     for id in members.voters.iter().chain(&members.learners) {
         let is_healthy = is_healthy(replica, &settings, *id, now);
-        // Good health is recorded at once, but bad health only once per `HEALTH_EVERY`.
+        // Record a member as healthy at once, but as unhealthy only at the periodic check. A single
+        // late message makes a member look unhealthy for a moment. Recording that would restart the
+        // time for which the member has been stable, and so could delay its promotion to voter.
         if is_healthy || is_check_due {
             replica.leadership.health.record(*id, now, is_healthy);
         }
@@ -224,10 +228,11 @@ fn is_long_ago(contact_at: Option<Duration>, now: Duration) -> bool {
 }
 
 /// Upgrades the cluster to the newest data format that all members and all `added` servers support.
+/// `added` are the servers that are about to become members.
 ///
-/// Call this only while no membership change is under way, and before proposing to add the `added`
-/// servers. That way, a new cluster chooses its format before it gains a second member or accepts a
-/// write.
+/// Call this only while no membership change is under way, and before proposing to add those
+/// servers. In a new cluster, the upgrade then precedes all writes of clients in the log, so even
+/// the first write can use the new format.
 pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
     if level(replica) >= LEVEL_MAX || !replica.log.consensus.accepts_entries() {
         return;
@@ -240,10 +245,10 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     // Do not enable a newer data format while a new cluster still waits for an expected server.
     // That server may run an older version that cannot read the format.
     let has_expected_servers = !added.is_empty() && server_count >= expected as usize;
-    // A newly created cluster must not upgrade its data format while it still waits for some of its
-    // `bootstrap_expect` servers, because they might be too old to read the new format. The server
-    // that wins the election sets `role.is_leader`, and begins to accept writes, only once all
-    // expected voters have joined. So if that flag is set, no server is missing.
+    // In a new cluster, the winner of the first election accepts writes only once all
+    // `bootstrap_expect` servers have joined as voters. It then sets `role.is_leader`. So the
+    // versions of all servers are known in two cases: if that flag is set, or if the last expected
+    // servers are being added right now (`has_expected_servers`).
     let accepts_writes = replica.role.is_leader;
     let knows_all_servers = accepts_writes || has_expected_servers;
     let Some(common) = common_level(replica, members, added) else {
@@ -332,8 +337,10 @@ fn member_level(replica: &ReplicaState, id: u64) -> Option<Level> {
         Some(hello) if hello.server.raft_id == id => &hello.server,
         _ => replica.log.view().server(id)?,
     };
-    // After a member is rolled back to an older version, its `Hello` message reports an older data
-    // format before the replicated state does. So take the older of the two formats.
+    // A member announces the newest data format that it supports in its `Hello` message, and the
+    // leader later copies that into the replicated state (`row`). If the member has just been
+    // rolled back to an older version of Tribune, `row` still names a format that the member cannot
+    // read. So return the older of the two formats.
     match replica.membership.met.level_of(id) {
         Some(hello_level) => Some(hello_level.min(row.level)),
         None => Some(row.level),

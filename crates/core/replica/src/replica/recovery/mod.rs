@@ -71,7 +71,9 @@ pub enum RecoveryError {
 }
 
 impl Survivor {
-    /// Loads the recovered data of the server with this Raft id.
+    /// Loads the state of the server with the Raft id `id`, so that a cluster that has lost its
+    /// majority can be rebuilt from it. `recovered` holds the snapshot and the log entries that
+    /// were read from that server's data directory.
     ///
     /// # Errors
     /// Fails if the data cannot be loaded, or belongs to another server.
@@ -159,13 +161,16 @@ impl Survivor {
         }
     }
 
-    /// Makes this server, under a new Raft id, the only member of the cluster. `recovery_id` is
-    /// random.
+    /// Makes this server the only member of the cluster, under the new Raft id `new_id`.
+    /// `recovery_id` is a random id that is stored in the state, so that servers can tell the
+    /// rebuilt cluster from the old one.
+    ///
+    /// The log index jumps far ahead. The lost servers may have had entries that this server lacks,
+    /// and clients must not see those indexes used again.
     ///
     /// # Errors
-    /// Fails if [`Survivor::check`] fails, or if the new state cannot be written. Also fails if the
-    /// indexes, which jump ahead in each recovery, would become too large. The old state then
-    /// remains.
+    /// Fails if [`Survivor::check`] fails, if the new state cannot be written, or if the jump would
+    /// make the indexes too large. The old state then remains.
     pub fn recover(
         self,
         disk: &mut dyn Disk,
