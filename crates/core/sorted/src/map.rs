@@ -101,10 +101,10 @@ impl<K, V> SortedMap<K, V> {
         // `compare` never returns `Equal`, so the search ends just after the last key for which
         // `is_low` is true.
         let (Ok(at) | Err(at)) = self.search_by(compare);
-        // The search has returned `at`, the position just after the wanted entry, so step back by
-        // one. The map stores its entries in chunks, but this step never has to cross into the
-        // previous chunk. The search returns an offset of 0 only in the first chunk, and then no
-        // key satisfies the predicate `is_low`.
+        // `at` is the position just after the last key for which `is_low` is true, so step back by
+        // one entry. `search_by` picks the last chunk that starts with such a key, so the entry is
+        // in the same chunk as `at`. If `at.offset` is 0, no chunk starts with such a key, and
+        // there is no entry to return.
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))
     }
@@ -308,7 +308,9 @@ impl<K, V> SortedMap<K, V> {
             // chunk is removed, `at` points to the start of the next chunk.
             self.chunks.remove(at.chunk);
         } else if at.chunk > 0 && self.should_merge_with_next(at.chunk - 1) {
-            // This chunk is appended to the previous one, so its entries move behind that one's.
+            // The chunk has become small enough to be appended to the previous chunk. The caller
+            // continues its scan from the position `at`, so move `at` along with the appended
+            // entries.
             at.chunk -= 1;
             at.offset += self.chunk_mut(*at).len();
             self.merge_with_next(at.chunk);
@@ -396,8 +398,8 @@ impl<K: Ord, V> Extend<(K, V)> for SortedMap<K, V> {
     }
 }
 
-/// If several entries have equal keys, the map keeps the first key and the last value. A `BTreeMap`
-/// keeps the last key, which matters only if equal keys can be told apart.
+/// If several entries have equal keys, the map keeps the key of the first entry and the value of
+/// the last, as repeated calls of `insert` would.
 impl<K: Ord, V> FromIterator<(K, V)> for SortedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = SortedMap::new();
@@ -497,6 +499,7 @@ fn bisect(len: usize, compare: &dyn Fn(usize) -> Ordering) -> Result<usize, usiz
     Err(low)
 }
 
-/// The maximum number of entries in a chunk, and so the most that an insertion or a removal moves.
-/// Adding or removing a chunk also moves the list of chunks: 75 to 300 kB for 200,000 entries.
+/// The maximum number of entries in a chunk. Larger chunks would make each insertion or removal
+/// shift more entries. Smaller chunks would lengthen the list of chunks, which has to be shifted
+/// whenever a chunk is added or removed.
 pub(crate) const CHUNK_ENTRIES_MAX: usize = 64;

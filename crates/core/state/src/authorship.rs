@@ -63,8 +63,9 @@ pub(crate) struct Creation {
     pub by: Arc<Authorship>,
 }
 
-/// A slot in a key's row where the history records who created the key, and when. The slot is not
-/// part of the row's value or encoding, so all slots compare as equal.
+/// A place in a key's row for the time and author of the key's creation. That information belongs
+/// to the KV store's change history, and is kept in the row only to save an allocation. So it is
+/// not serialised with the row, and is ignored when rows are compared.
 #[derive(Clone, Default)]
 pub(crate) struct CreationSlot(pub OnceLock<Creation>);
 

@@ -69,7 +69,9 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
         self.young.insert(key, Entry { value, size });
     }
 
-    /// Drops the old generation, makes the young generation the old one, and starts an empty one.
+    /// Drops the values that have not been inserted or used since the previous call. The remaining
+    /// values move from `young` to `old`, so the next call drops them too unless they are used
+    /// again.
     pub fn age(&mut self) {
         self.old = std::mem::take(&mut self.young);
         self.young_size = 0;

@@ -36,7 +36,8 @@ pub enum Command {
     Txn(txn::TxnCommand),
     /// Changes the roots or the settings of the certificate authority.
     Connect(ConnectCommand),
-    /// Changes the cluster's own settings or servers, or performs maintenance.
+    /// Changes the cluster's own settings or servers, or does housekeeping such as removing old
+    /// tombstones.
     System(SystemCommand),
     /// Updates the network coordinates of nodes.
     Coordinate(Vec<coordinate::CoordinateRow>),
@@ -46,7 +47,9 @@ pub enum Command {
     Acl(acl::AclCommand),
     /// Reverts KV keys to earlier values, or purges or limits the stored history of their values.
     History(HistoryCommand),
-    /// A part of a push (a write of many keys at one index), or a step of a staged rollout.
+    /// A command that belongs to a push, which writes many KV keys at one index. This includes the
+    /// commands for a staged rollout, in which the pushed keys reach a few nodes first, and the
+    /// other nodes in later steps.
     Push(PushCommand),
     /// Stores or deletes a prepared query.
     Prepared(PreparedCommand),
@@ -56,7 +59,8 @@ pub enum Command {
     Copies(Box<CopyCommand>),
 }
 
-// With `remote = "Self"`, serde derives plain functions. This implements its traits with them.
+// `Command` is large, so its serialisation code should be compiled only once, in this crate. This
+// macro implements `Serialize` and `Deserialize` for it with functions that are never inlined.
 crate::codec::compile_once!(Command);
 
 /// Checks that all servers are able to apply a command, before the leader proposes it.

@@ -69,16 +69,18 @@ pub enum Event {
     Restored,
     /// An ACL object, such as a token or a policy, changed.
     Acl {
-        /// False if the ACL object was just created, because a new object cannot change the
-        /// permissions of existing tokens.
+        /// True if the change may have altered what some token is allowed to do. The server then
+        /// checks the permissions of all waiting blocking queries again. Creating an object
+        /// normally leaves this false, because no existing token refers to a new object.
         changes_permissions: bool,
     },
     /// All clients that subscribe to row changes must be woken and given the current index.
     ///
-    /// The server keeps recent row changes in a buffer of limited size. A subscriber whose rows
-    /// never change would stay at an old index until the buffer had dropped the changes after that
-    /// index. To prevent that, this event occurs each time half a buffer's worth of changes has
-    /// been added. It also occurs when the buffer is cleared.
+    /// The server keeps only recent row changes, in a buffer of limited size. A subscriber that
+    /// falls behind this buffer may have to fetch all its rows again. That would also happen to a
+    /// subscriber whose rows never change, because it would stay at an old index. So this event
+    /// occurs each time half of the buffer has been filled with new changes, and when the buffer is
+    /// cleared.
     JournalTurned,
     /// A staged rollout (a write of many keys that reaches the nodes in steps) has started a step,
     /// or has ended.

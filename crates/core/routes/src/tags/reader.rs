@@ -141,8 +141,8 @@ pub(super) fn is_host_name_char(character: char) -> bool {
 
 /// Limits the length of one routing tag. A `basicauth` tag with a hundred users and hashes fits.
 pub const ROUTING_TAG_BYTES_MAX: usize = 8 * 1024;
-/// Limits the regular expressions of one instance. Compiling them is the slowest part of reading
-/// tags.
+/// The maximum number of regular expressions in the routing tags of one service instance. The
+/// number is limited because compiling them is the slowest part of reading tags.
 pub const TAG_PATTERNS_MAX: usize = 64;
 /// Limits the warnings for one instance, since one tag can have thousands of unknown words. Beyond
 /// this limit, only a problem that keeps a route or an instance from serving gets a warning.

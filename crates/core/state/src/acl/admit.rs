@@ -219,10 +219,10 @@ impl CatalogWrite<'_> {
             CatalogCommand::Batch(commands) => {
                 for command in commands {
                     let refusal = self.authorize_command(command)?;
-                    // A refusal here means that the command refers to a service or check that does
-                    // not exist. For a registration, that fails the whole batch. For a
-                    // deregistration it is ignored, because agents often deregister something that
-                    // is already gone. No permission is checked for that missing row.
+                    // `refusal` is set if the command refers to a service or check that does not
+                    // exist. If the command is a registration, refuse the whole batch. If it is a
+                    // deregistration, carry on, because agents often deregister something that is
+                    // already gone.
                     if refusal.is_some() && matches!(command, CatalogCommand::Register(_)) {
                         return Ok(refusal);
                     }
@@ -280,9 +280,9 @@ impl CatalogWrite<'_> {
         let node = self.registered_name(&deregister.node);
         let service_id = deregister.service_id.as_ref().filter(|id| !id.is_empty());
         let check_id = deregister.check_id.as_ref().filter(|id| !id.is_empty());
-        // The id of the service instance that is removed, or whose check is removed. The id is
-        // empty for a check of the node itself. `Err` holds the message for a row that does not
-        // exist.
+        // Removing a service instance or one of its checks needs permission for that instance, so
+        // find the instance's id. The id is empty for a check of the node itself. If the instance
+        // or check to remove does not exist, the result is `Err` with a message for the client.
         let owner_or_unknown = match (service_id, check_id) {
             (Some(id), _) => match self.tables.service(node, id) {
                 Some(_) => Ok(id),
@@ -300,7 +300,9 @@ impl CatalogWrite<'_> {
 
         let owner_id = match owner_or_unknown {
             Ok(id) => id,
-            // A caller that may write the node may also remove a row that does not exist.
+            // The service or check to remove does not exist, so it is unknown which service's
+            // permission would be needed. Write permission for the node covers everything on the
+            // node, so a caller that has it succeeds anyway.
             Err(_) if self.permissions.allows(Node.write(node)) => return Ok(None),
             Err(message) => return Ok(Some(Refusal::Acl(message))),
         };
@@ -340,8 +342,11 @@ impl CatalogWrite<'_> {
         Ok(())
     }
 
-    /// Checks the permissions for writing a health check. `includes_service` is true if the same
-    /// request also writes the check's service, whose permission is then verified separately.
+    /// Checks the permissions for writing a health check.
+    ///
+    /// `includes_service` is true if the same registration also writes the service that the check
+    /// belongs to. This function then does not ask for permission on that service again, because
+    /// `authorize_service` has already done so.
     fn authorize_check(
         &self,
         node: &NodeName,

@@ -26,8 +26,11 @@ pub fn may_ask(
     permissions: &Permissions,
     query: &Query,
 ) -> Result<(), Denial> {
-    // Reads that can be denied outright return early. The other reads have their rows filtered
-    // later. For those, `row_needs` lists the permissions to add to the token's usage statistics.
+    // Some reads are denied outright without permission, and their arms return early. The other
+    // reads always succeed, and only omit the rows that the caller may not see. For those,
+    // `row_needs` lists the permissions needed to see all rows. They are recorded as used by the
+    // token, so that the command `acl suggest` can propose a policy under which the read still
+    // works.
     let row_needs: &[Need<'_>] = match query {
         Query::Kv(KvQuery::Get(key)) => return permissions.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
@@ -144,9 +147,10 @@ fn may_ask_history(
             }
         }
         HistoryQuery::Trial(trial) => permissions.require(trial.target().need(Access::Write)),
-        // Anyone may run this query, since its answer omits the keys that the caller may not read.
-        // It is not recorded as a use of any permission. Otherwise `acl suggest`, which derives a
-        // policy from a token's recorded uses, would grant access to those keys.
+        // Anyone may run this query, because its answer omits the keys that the caller may not
+        // read. Do not record it as a use of any permission. The query covers all keys, so `acl
+        // suggest`, which derives a policy from a token's recorded uses, would propose read access
+        // to all of them.
         HistoryQuery::SessionDeletions { .. } => Ok(()),
         HistoryQuery::Rules => permissions.require(Operator.read("")),
         HistoryQuery::DryRun(command) => super::admit::kv(permissions, command),

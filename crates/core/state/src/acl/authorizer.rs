@@ -101,7 +101,7 @@ impl Authorizer {
     }
 
     /// Returns the smallest set of rules that allows the permissions in `used` and nothing else.
-    /// The result never allows anything that this authorizer denies.
+    /// Any part of `used` that this authorizer denies stays denied in the result.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
         // This function builds ACL rules that allow only `used`, the permissions that a token has
         // actually used. Begin by grouping those permissions by the resource name or prefix that
@@ -126,11 +126,12 @@ impl Authorizer {
         }
 
         let mut rules: Vec<Rule> = Vec::new();
-        // Build `rules`, a minimal policy for the permissions that a token has used. The loop
-        // visits the resource names and prefixes, such as KV keys, in sorted order. `covering_uses`
-        // holds the used permissions that apply to the current name, and `covering_rules` holds the
-        // new rules that apply to it. Because of the order, an item that does not apply to the
-        // current name cannot apply to a later one, so it is removed.
+        // Visit the resource names and prefixes in sorted order, and decide which of them need a
+        // rule in the new policy. `covering_uses` holds the used permissions that apply to the name
+        // being visited, and `covering_rules` holds the new rules that apply to it. For example, a
+        // rule for the prefix `app/` applies to `app/db`. All names with one prefix are adjacent in
+        // sorted order, so a permission or rule can be forgotten at the first name to which it does
+        // not apply.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
         for (scope, uses) in scopes.into_values() {
@@ -241,7 +242,8 @@ impl Authorizer {
         }
     }
 
-    /// Returns the exact and prefix rules for the resource whose names start with the given name.
+    /// Returns the rules for `name`, and for every longer name that starts with `name`. The result
+    /// has both exact rules and prefix rules, but only those for the resource type `resource`.
     fn rules_below(
         &self,
         Need { resource, name, .. }: Need<'_>,

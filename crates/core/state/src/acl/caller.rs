@@ -77,8 +77,7 @@ pub struct AgentTokens {
     pub files: Caller,
     /// The token for DNS queries and load balancers. If it is not set, `default` is used.
     pub dns: Caller,
-    /// The token that can manage this agent even when no server is reachable. If it is not set,
-    /// `default` is not used in its place.
+    /// The token that can manage this agent even when no server is reachable.
     pub recovery: Caller,
     /// The token that replicates data from the primary datacenter. If it is not set, `default` is
     /// not used in its place.

@@ -231,8 +231,10 @@ pub enum Denial {
     /// The request is about ACLs, but access control is disabled on this server.
     #[error("ACL support disabled")]
     Disabled,
-    /// The token is unknown, and no management token has been created yet.
-    /// Source: the Go client's TestAPI_ACLBootstrap.
+    /// The request carries a token that the cluster does not know, and the cluster's first
+    /// management token has not been created yet.
+    ///
+    /// Source: the test `TestAPI_ACLBootstrap` of Consul's Go client expects this error.
     #[error(
         "ACL system must be bootstrapped before making any requests that require authorization: \
          {UNKNOWN_TOKEN}"
@@ -260,7 +262,8 @@ pub enum DenialKind {
 }
 
 impl DenialKind {
-    /// Returns `None` if `message` reports neither a missing permission nor an unknown token.
+    /// Tells from the text of an error whether it reports a missing permission or an unknown token.
+    /// Returns `None` for any other error.
     pub fn decode(message: &str) -> Option<DenialKind> {
         if message.starts_with(PERMISSION_DENIED) {
             Some(DenialKind::MissingPermission)

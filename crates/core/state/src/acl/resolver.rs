@@ -130,9 +130,10 @@ impl Resolver {
     /// Builds the permissions for requests that this agent handles itself, such as those about its
     /// own services and checks.
     ///
-    /// `rules` are the rules of the caller's token, as a server has sent them. The server's default
-    /// ACL policy in them is replaced with this agent's own. `rules` is `None` if the server has no
-    /// access control, or has it turned off.
+    /// `rules` are the rules of the caller's token, as a server has sent them, or `None` if that
+    /// server does not use access control. They include the server's default ACL policy. Each agent
+    /// has its own `acl.default_policy` setting for the requests that it handles, so this function
+    /// uses that setting instead.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Permissions {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
@@ -219,12 +220,13 @@ impl Resolver {
         match token {
             Some(token) => Ok(tables.rules_of(token, datacenter, allows_by_default)),
             None if caller.is_anonymous() => Ok(no_rules),
-            // The token is unknown. Refuse it if a leader has already set up the ACL tables, by
-            // writing the built-in policies and the anonymous token. It does not matter whether a
-            // management token has been created yet.
+            // The caller's token is not in the ACL tables. Refuse it, provided that a leader has
+            // already set up those tables. The arms below handle the time before that.
             None if tables.is_initialized() => Err(self.unknown_token_denial(tables)),
-            // The built-in tokens do not exist yet: the leader is about to write them, or it has
-            // access control turned off. The configured management token already works.
+            // This server has access control enabled, but no leader has stored the built-in tokens
+            // yet. Either the leader is about to do so, or the leader's own configuration disables
+            // access control. Accept the management token from this server's configuration in the
+            // meantime.
             None if caller == initial_management => Ok(TokenRules {
                 policies: vec![templates::management()],
                 ..no_rules

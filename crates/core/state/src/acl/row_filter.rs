@@ -58,9 +58,12 @@ impl<'a> RowFilter<'a> {
         self.permissions.allows(resource.read("").and_below())
     }
 
-    /// True if the caller may read every node, instance and check. Only then may a client's filter
-    /// expression narrow down the rows that are visited. Otherwise [`RowFilter::is_filtered`] would
-    /// reveal whether a hidden row matches the filter.
+    /// True if the caller may read every node, instance and check.
+    ///
+    /// Only for such a caller may a query skip the rows that its `filter=` expression cannot match.
+    /// [`RowFilter::is_filtered`] tells the caller whether ACLs have hidden any row that the query
+    /// visited. If the query visited only the node named in the expression, a caller could learn
+    /// from that flag whether a hidden node exists.
     pub fn shows_whole_catalog(&self) -> bool {
         self.shows_all(Node) && self.shows_all(Service)
     }
@@ -84,11 +87,11 @@ impl<'a> RowFilter<'a> {
     }
 
     /// True if the caller may read this check in a transaction's result or in an agent's own list
-    /// of checks. Unlike `shows_check`, this needs no permission for the node if the check belongs
-    /// to a service.
+    /// of checks. A service's check needs read permission for the service, and a node's check needs
+    /// it for the node.
     ///
-    /// If the read is allowed, it is also counted in the statistics of the permissions that the
-    /// token uses.
+    /// An allowed read is recorded as a use of that permission. The command `acl suggest` derives a
+    /// policy for the token from such records.
     pub fn uses_check(&self, row: &CheckRow) -> bool {
         if row.service_id.is_empty() {
             self.uses(Node, &row.node)

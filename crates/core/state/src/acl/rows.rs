@@ -119,9 +119,9 @@ impl AclRow {
     /// Returns a copy of this row that is ready to be put into a write command, for example to
     /// replicate it from another datacenter.
     ///
-    /// The copy's create and modify indexes are 0, because applying the write assigns them. Where
-    /// the row links to a policy or role, the copy keeps the id of that policy or role, but not its
-    /// name.
+    /// The copy's create and modify indexes are 0, because applying the write assigns them. The
+    /// copy refers to policies and roles by id only. Their names can change, so they are looked up
+    /// whenever the row is read.
     #[must_use]
     pub fn as_stored(&self) -> AclRow {
         let mut row = AclRow {
@@ -199,8 +199,9 @@ pub struct TokenDetails {
     pub method: String,
     pub created_ms: u64,
     pub expires_ms: Option<u64>,
-    /// The requested lifetime of a new token. It is set only in a command, and is converted to
-    /// `expires_ms` by the leader's clock.
+    /// The lifetime that a client has requested for a new token, or 0. When the token is stored,
+    /// this lifetime is converted to `expires_ms` by the leader's clock, and this field is reset to
+    /// 0.
     pub ttl_ns: i64,
 }
 
@@ -209,7 +210,7 @@ pub struct MethodDetails {
     pub kind: String,
     pub display_name: String,
     pub token_ttl_ns: i64,
-    /// Whether a login creates a `local` or a `global` token. It may also be empty.
+    /// Whether a login creates a `local` or a `global` token. An empty string means `local`.
     pub token_locality: String,
     pub token_name_format: String,
     /// The auth method's configuration as JSON. It is treated as a secret, because it may contain
@@ -234,7 +235,8 @@ pub struct BindingDetails {
 /// applies in all of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Grant {
-    /// A link to a policy or role. Only the id is stored; commands and answers also carry the name.
+    /// A link to a policy or role. The ACL tables store only the `id`, because a policy or role can
+    /// be renamed. A client may give the `name` in a write, and a read fills in the current name.
     Link {
         kind: AclKind,
         id: String,
@@ -262,8 +264,10 @@ impl Grant {
         matches!(self.template(), Some((templates::REPLICATION, ..)))
     }
 
-    /// Returns the name of the template that this grant expands to, the value of the template's
-    /// variable, and the datacenters where it applies. Returns `None` for a link.
+    /// Describes a service identity, node identity or templated policy as a use of a policy
+    /// template. Returns the template's name, the value of its variable (such as a service name),
+    /// and the datacenters where it applies. Returns `None` for a link to a policy or role, which
+    /// uses no template.
     pub fn template(&self) -> Option<(&str, &str, &[String])> {
         Some(match self {
             Grant::Link { .. } => return None,

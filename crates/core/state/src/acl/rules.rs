@@ -116,7 +116,8 @@ impl Access {
         Some(access)
     }
 
-    /// True if a rule with this access allows `needed`. `Write` includes `List`, and that `Read`.
+    /// True if a rule with this access allows the access `needed`. `Write` also allows listing and
+    /// reading, and `List` also allows reading.
     pub fn includes(self, needed: Access) -> bool {
         self != Access::Deny && self >= needed
     }

@@ -52,12 +52,9 @@ impl AclTables {
         self.get(AclKind::Token, ANONYMOUS_ID).is_some()
     }
 
-    /// Returns a value that identifies the cluster in which these ACL tables were first created:
-    /// the creation time of their anonymous token.
-    ///
-    /// This also works for tables that an older version of Tribune has replicated from another
-    /// datacenter. Those versions did not record where the tables came from, but they did replicate
-    /// the anonymous token.
+    /// Returns the creation time of the anonymous token, which identifies the cluster that first
+    /// created these ACL tables. Replication and restores preserve this time. They compare it to
+    /// find out whether two sets of ACL tables come from the same cluster.
     pub fn origin(&self) -> Option<u64> {
         self.get(AclKind::Token, ANONYMOUS_ID)?
             .token()
@@ -193,8 +190,9 @@ impl AclTables {
         })
     }
 
-    /// Returns a copy of the tables in which each policy keeps only the rules whose names could
-    /// affect the decision about `need`.
+    /// Returns a copy of the tables in which each policy keeps only the rules that could affect
+    /// whether the permission `need` is granted. This makes it cheaper to test many tokens for that
+    /// one permission, as the `who-can` command does.
     #[must_use]
     pub fn with_rules_for(&self, need: Need<'_>) -> AclTables {
         let mut narrowed = self.clone();

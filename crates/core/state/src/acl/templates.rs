@@ -31,9 +31,9 @@ pub struct Template {
     /// Generates the template's rules for the given service or node name.
     ///
     /// The name in each rule must either be a constant, or start with the given name, as
-    /// `web-sidecar-proxy` starts with `web`. The `who-can` command, which finds the tokens that
-    /// have a permission, relies on this. It does not generate the rules for a service or node
-    /// whose name cannot match that permission.
+    /// `web-sidecar-proxy` starts with `web`. The `who-can` command relies on this. When it
+    /// searches for the tokens that may write the service `db`, it assumes that the template gives
+    /// the same answer for `web` as for any other unrelated name.
     pub rules: fn(&str) -> Vec<Rule>,
 }
 

@@ -37,7 +37,8 @@ pub struct UsageCounts(Mutex<Counts>);
 /// permission that has been seen before allocates nothing.
 #[derive(Debug, Default)]
 struct Counts {
-    /// The counters, by the hash of their token, client address and permission.
+    /// How often each permission has been used. The key is a hash of the token, the client's
+    /// address and the permission.
     uses: BTreeMap<u64, UsedPermission>,
     /// How many different permissions `uses` holds for each combination of token, client address
     /// and resource type. The key is the hash of that combination.
@@ -93,9 +94,10 @@ impl UsageCounts {
             };
         }
 
-        // The token has used a name, such as a KV key, for which it has no counter yet. To save
-        // memory, this access may be added to a counter for a prefix of that name. The more
-        // counters the token already has, the shorter that prefix is.
+        // This is the token's first recorded access to this resource name, such as a KV key.
+        // Counting the accesses to millions of names separately would take too much memory. So once
+        // a token has accessed many names, count the access under a prefix of the name. The more
+        // names the token has accessed, the shorter the prefix.
         let Counts {
             uses,
             name_counts,
@@ -144,13 +146,14 @@ fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     }
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {
-        // If `step` is 0 or 1, cut `need.name` after its last slash: `a/b/c` becomes `a/b/`.
+        // The mildest way to let several resource names share one usage counter is to cut the name
+        // after its last slash: `a/b/c` becomes `a/b/`. At step 0, only an overlong name gets here.
         0 | 1 => bytes.rposition(|byte| *byte == b'/'),
         // The second stage of shortening keeps the name only up to its first slash: `a/b/c` becomes
         // `a/`. More names then share one usage counter, which saves memory.
         2 => bytes.position(|byte| *byte == b'/'),
-        // The last stage of shortening replaces the name with the empty prefix. All names then
-        // share a single counter of how often the token has used the permission.
+        // The token has accessed so many resource names that counting them separately would take
+        // too much memory. Use the empty prefix, so that all further names share one counter.
         _ => None,
     };
     let prefix = slash

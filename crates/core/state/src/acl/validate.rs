@@ -59,7 +59,8 @@ pub(super) fn completed(
     }
     check_name(tables, &row)?;
     if let Some(old) = old {
-        // Lookups ignore case, so keep the stored spelling.
+        // The client may have written the row's id in a different case, since ids are
+        // case-insensitive. Keep the id as it is stored, so that an update does not change it.
         row.id.clone_from(&old.id);
     }
 
@@ -94,9 +95,8 @@ pub(super) fn completed(
 
 /// Checks that the auth method that `row` refers to, if any, exists.
 ///
-/// An update of an existing global token passes even without its auth method, because that method
-/// may exist only in another datacenter. This exception applies only once `level`, the version of
-/// the cluster's log format, has reached `LEVEL_EXPIRY`.
+/// An update of an existing global token can pass even without its auth method, because that method
+/// may exist only in another datacenter.
 fn check_method_exists(
     tables: &AclTables,
     row: &AclRow,

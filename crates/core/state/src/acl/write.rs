@@ -96,7 +96,9 @@ impl AclCommand {
     }
 }
 
-/// True if the row with this id is global. An unknown id counts as global if its kind can be.
+/// True if the ACL object with this id is global, which means that the primary datacenter owns it.
+/// Auth methods and binding rules are never global. A token, policy or role that does not exist
+/// here counts as global, because it may still exist in the primary.
 fn is_global_id(tables: &AclTables, kind: AclKind, id: &str) -> bool {
     match kind {
         AclKind::Method | AclKind::BindingRule => false,
@@ -284,9 +286,9 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
     // Decide whether this write can change what any caller may do. An update can. A new row
     // normally cannot, because no token links to it yet.
     //
-    // The exception is the time before the leader has created the built-in policies and the
-    // anonymous token. Callers with unknown tokens get their permissions from the server's
-    // configuration during that time, and a new row can change that.
+    // The exception is the time before the leader has created the anonymous token. Until then, a
+    // request with an unknown token is not necessarily refused, but falls under the default policy.
+    // Creating the anonymous token ends that, and so changes what such a request may do.
     let changes_permissions = is_update || !tables.is_initialized();
     if row.is_global() {
         writer.global_rows.push(RowId::acl(row.kind(), &row.id));
@@ -300,9 +302,9 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
 /// Deletes a row on request, unless it is built in. Returns whether the row existed.
 fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclWriteError> {
     let Some(row) = writer.tables.acl.get(kind, id) else {
-        // The row does not exist here, but replicate its deletion anyway. A restore may have
-        // removed the row from this datacenter while another datacenter still has a copy, which
-        // must be deleted too.
+        // The row does not exist here, but a restore may have removed it while another datacenter
+        // still has a replica. So replicate the deletion anyway, if the id could be that of a
+        // token, policy or role. Auth methods and binding rules are never replicated.
         let may_be_global =
             validate::is_uuid(id) && kind != AclKind::Method && kind != AclKind::BindingRule;
         if may_be_global {
@@ -346,9 +348,10 @@ fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     }
 
     note_deleted_method(writer, method);
-    // In a secondary datacenter, the loop above has skipped all global tokens. Remove those that
-    // were issued by the deleted auth method, and not by a method of the same name in another
-    // datacenter. The primary is later asked to delete them too.
+    // In a secondary datacenter, the loop above has left all global tokens alone, because a token
+    // may come from another datacenter's auth method of the same name. `queue_revocations` finds
+    // the global tokens that the deleted method really has issued. Remove those here. The primary
+    // is later asked to delete them too.
     for accessor in queue_revocations(writer, method) {
         remove(writer, AclKind::Token, &accessor);
     }

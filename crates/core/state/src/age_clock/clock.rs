@@ -15,11 +15,13 @@ use crate::ids::Index;
 /// The minimum time between two `AgeMark`s, which record when log entries were written. The age of
 /// a recent entry is therefore accurate to about this much.
 const MARK_INTERVAL_MS: u64 = 1000;
-/// The age of an old log entry may be underestimated by one part in this many, which is 1 %. At
-/// that precision, ten years of history need only about 2,000 `AgeMark` records.
+/// How precisely the age of a log entry is known: the age may be underestimated by at most the age
+/// divided by this number, which is 1 %. Exact ages would need a stored time for every entry. At
+/// this precision, about 2,000 stored times cover ten years.
 const PRECISION_PARTS: u64 = 100;
-/// The list of `AgeMark`s is thinned out whenever its length reaches a multiple of this, so that
-/// the work is not repeated on every insertion.
+/// The clock remembers when past log entries were written, in a list of `AgeMark`s. To keep that
+/// list short, it drops the marks that add little precision. That takes a pass over the whole list,
+/// so it is done only when the list's length is a multiple of this number.
 const MERGE_EVERY_MARKS: usize = 32;
 
 /// A clock that measures how long the cluster has been running. It also remembers roughly what time
@@ -106,10 +108,10 @@ impl AgeClock {
     /// Advances this clock by the time that has passed since the previous log entry. `index` and
     /// `stamp_ms` are the index and the wall-clock timestamp of the entry being applied.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
-        // Pair the previous log entry's index with the clock's current reading. This record, an
-        // `AgeMark`, is later used to tell how old entries are. Take the reading before advancing
-        // the clock. Otherwise, after an idle hour, the entries from before that hour would seem to
-        // have been written just now.
+        // `self.now_ms` is still the time at which the previous log entry was applied. Before
+        // updating it, pair it with that entry's index, so that the entry's age can be looked up
+        // later. With the updated time, an entry from before an idle hour would seem to have been
+        // written just now.
         let previous_entry = AgeMark {
             through: Index(index.0.saturating_sub(1)),
             at_ms: self.now_ms,
@@ -119,10 +121,11 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // A mark records when a log entry was written, and at most one is stored per
-            // `MARK_INTERVAL_MS`. Measure that interval up to the entry being applied, so that the
-            // first entry after an idle period always stores a mark. Otherwise the entries from
-            // before the idle period would be dated by a later mark, and would seem too young.
+            // Store at most one mark (a log index with its time) per `MARK_INTERVAL_MS`. The new
+            // mark would be for the previous log entry, but compare the last mark with the current
+            // time rather than with that entry's time. This way, the last entry before an idle
+            // period always gets a mark. Otherwise it would take its time from a mark after the
+            // idle period, and would seem too young.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
@@ -162,11 +165,10 @@ impl AgeClock {
 fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // `second_last`, `_last` and `mark` are three successive records of a log index and its
-        // time. A log entry is dated by the first record at or after its index. So if `_last` is
-        // dropped, the entries that it dated get the later time of `mark`. The error is at most the
-        // time from `second_last` to `mark`. Drop `_last` if that is small compared with the age of
-        // those entries.
+        // Decide whether the mark `_last` can be dropped to save space. The log entries between
+        // `second_last` and `_last` would then take their time from the next mark, `mark`, and so
+        // would seem younger than they are. The error is at most the time from `second_last` to
+        // `mark`. Drop `_last` if that error is small compared with the age of those entries.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);
@@ -183,15 +185,16 @@ fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RowAges<'a> {
     clock: &'a AgeClock,
-    /// The index of the last restore from a backup. A restored row may carry an index from another
-    /// cluster, so it is treated as if it had been written at the restore.
+    /// The index of the last restore from a backup. The age of a restored row is counted from this
+    /// index, because the row's own index may come from another cluster, and then says nothing
+    /// about its age here.
     restored: Index,
 }
 
 impl<'a> RowAges<'a> {
-    /// Returns `None` without a `clock`. A cluster starts measuring its running time only once it
-    /// has upgraded to the data format `LEVEL_EXPIRY`. Until then, wall-clock time alone decides
-    /// when expired rows, such as tokens, are removed.
+    /// Prepares to look up the ages of rows in `clock`, which records when each log index was
+    /// written. Returns `None` if the cluster has no such clock yet, because its data format is
+    /// older than `LEVEL_EXPIRY`. Callers must then use the rows' wall-clock timestamps instead.
     pub fn new(clock: Option<&'a AgeClock>, restored: Index) -> Option<RowAges<'a>> {
         Some(RowAges {
             clock: clock?,

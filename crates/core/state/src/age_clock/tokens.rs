@@ -23,10 +23,10 @@ pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String>
 /// Returns the accessors of the expired tokens that share their accessor or secret with a new
 /// token. Clients cannot see an expired token, so it must not keep them from reusing its ids.
 pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<String> {
-    // When a new token reuses the accessor or secret of an expired token, the expired token is
-    // removed. Older versions of Tribune do not remove it, and all servers must apply a write in
-    // the same way. So return no tokens until the cluster has upgraded its data format, which is
-    // when it gets an `age_clock`.
+    // The caller removes the expired tokens that this function returns, to free their ids for the
+    // new token. Older versions of Tribune do not remove them, and all servers must apply a write
+    // in the same way. So return nothing until all servers support the data format `LEVEL_EXPIRY`.
+    // The field `age_clock` is set exactly from that upgrade on.
     let measures_running_time = tables.system.age_clock.is_some();
     if !measures_running_time || new.kind() != AclKind::Token {
         return Vec::new();
@@ -43,8 +43,10 @@ pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<S
 
 /// Returns the accessor ids of the tokens that have expired by the wall-clock time `date_ms`.
 ///
-/// If `ages` is given, the cluster must also have run for a token's whole lifetime since creating
-/// it. This keeps a wrong system clock from causing tokens to be removed early.
+/// A wrong system clock must not cause a token to be removed early. So a token is returned only if
+/// the cluster has also run for the token's whole lifetime since creating it, which `ages` tells.
+/// `ages` is `None` if the cluster's data format is too old to measure running time, and the wall
+/// clock then decides alone.
 pub(super) fn past_lifetime<'a>(
     acl: &'a AclTables,
     ages: Option<RowAges<'a>>,

@@ -56,7 +56,8 @@ pub(crate) enum RestoreError {
 /// Whether a refused restore is worth repeating.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreRefusal {
-    /// The restore was interrupted, so the same backup may succeed later.
+    /// The restore did not finish, because another restore displaced it, it stalled, or some of its
+    /// data did not arrive. Restoring the same backup again may succeed.
     Interrupted,
     /// The servers cannot accept this backup, for example because it is invalid or too large, so a
     /// retry is not worthwhile.

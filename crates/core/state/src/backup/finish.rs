@@ -28,15 +28,15 @@ use crate::{push, session};
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
 
-    // Find out whether the backup was taken in a secondary datacenter, in which case its ACL tokens
-    // were replicated from the primary. `ca.primary` is where a secondary stores the CA roots of
-    // its primary, so it is set only in a secondary's backup.
+    // A backup from a secondary datacenter holds ACL data that was replicated from the primary, and
+    // the restored data must be marked as replicated below. Only a secondary stores its primary's
+    // CA roots in `ca.primary`, so that field reveals such a backup.
     let is_from_secondary = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
-    // The flag `has_acl_copies` means that the ACL rows were replicated from a primary datacenter.
-    // `replace_acl` clears it if the backup comes from a different cluster. But the ACL rows in a
-    // secondary's backup are replicated rows, so set the flag for them. Do so only once all servers
-    // support recording which writes were replicated, which `has_begun` tests.
+    // If the backup comes from a secondary datacenter, its ACL data was replicated from the
+    // primary. Record that in `has_acl_copies`, so that this datacenter, for example, asks the
+    // primary about tokens that it does not know. All servers must apply a restore in the same way,
+    // so do this only once they all support the tracking of replicated writes (`has_begun`).
     if is_from_secondary && writer.tables.copies.has_begun() {
         writer.tables.settings.has_acl_copies = true;
     }
@@ -69,10 +69,12 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     writer.events.extend([Event::Restored, Event::Reset]);
 }
 
-/// Adds the events that end every existing session, and begin those of the backup.
+/// Emits the events that tell the leader how a full restore changes the sessions. Every current
+/// session is reported as ended, and every session in the backup as begun, so a session that is in
+/// both ends and begins again.
 ///
-/// Each lock of an existing session counts as released, so that the lock delay applies, unless the
-/// same session also holds that lock in the backup.
+/// The event for an ended session lists the locks that it loses, so that the lock delay applies to
+/// them. A lock that the same session holds in the backup too is not lost.
 fn report_session_changes(
     writer: &mut Writer<'_>,
     staged_sessions: &SessionTables,
@@ -99,13 +101,12 @@ fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, i
     // which recording was never started.
     if staged.has_begun() {
         let previous_history = replace(&mut tables.history, staged);
-        // The step below keeps the KV change history turned off for the keys for which it was off
-        // before the restore. Older versions of Tribune lack this step. Skip it while the cluster's
-        // log format is older than `LEVEL_SAFETY`, so that replaying an old log entry gives its
-        // original result.
+        // Older versions of Tribune lack the step below, and replaying an old log entry must give
+        // its original result. So take the step only once the cluster has upgraded to the log
+        // format that introduced it, `LEVEL_SAFETY`, which `has_safety_rules` tests.
         if tables.has_safety_rules() {
-            // If an operator has turned off the change history for some keys, the restore must not
-            // turn it back on.
+            // Operators turn off the change history for keys that hold secrets, so that no old
+            // values are kept. An older backup must not silently turn it back on.
             tables.history.keep_off(index, &previous_history);
         }
         tables.history.add_restore(highest, index);
@@ -130,10 +131,12 @@ fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
         mesh.ca = staged.mesh.ca.clone();
         let previous_roots = replace(&mut tables.connect.roots, staged.roots);
         tables.connect.index = index;
-        // If the backup is an older state of this datacenter's own CA, keep trusting the root
-        // certificates from before the restore. Older versions of Tribune lack this step. Skip it
-        // while the cluster's log format is older than `LEVEL_EXPIRY`, so that replaying an old log
-        // entry gives its original result.
+        // Certificates that were signed since the backup was taken are still in use. So if the
+        // backup is an older state of the same CA, keep trusting the root certificates from before
+        // the restore.
+        //
+        // Older versions of Tribune lack this step. Skip it while the cluster's log format is older
+        // than `LEVEL_EXPIRY`, so that replaying an old log entry gives its original result.
         if tables.system.level >= LEVEL_EXPIRY {
             tables
                 .connect
@@ -144,9 +147,6 @@ fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
 
 /// Sets the last-modified index of the KV, session, coordinate and catalog tables to `index`, the
 /// index of the restore, so that blocking queries on them return.
-///
-/// Blocking queries on the remaining tables return too, because no query ever reports an index
-/// below that of the last restore.
 fn mark_changed(tables: &mut Tables, index: Index) {
     tables.kv.index = index;
     tables.sessions.index = index;
@@ -159,7 +159,8 @@ fn mark_changed(tables: &mut Tables, index: Index) {
     };
 }
 
-/// Replaces only the ACL tables, such as tokens and policies, with the staged ones.
+/// Completes a restore of only the ACL data, such as tokens and policies. `staged` holds the ACL
+/// tables that were loaded from the backup, and `highest` is the highest index in the backup.
 pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Index) {
     continue_above(writer, highest);
     replace_acl(writer, staged);
@@ -171,8 +172,9 @@ pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Inde
     ]);
 }
 
-/// Makes the indexes that clients see continue above `highest`, the highest index in the backup.
-/// Otherwise a later write could get a lower index than a restored row has.
+/// Makes the cluster's indexes continue above `highest`, the highest index in the backup. Otherwise
+/// a later write could get a lower index than a restored row has. Raft's own log positions cannot
+/// jump, so this raises `index_base`, the offset that is added to a log position to get an index.
 fn continue_above(writer: &mut Writer<'_>, highest: Index) {
     let gap = (highest.0 + 1).saturating_sub(writer.index.0);
     writer.tables.system.index_base += gap;

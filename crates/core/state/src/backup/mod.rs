@@ -59,7 +59,9 @@ pub enum RestoreScope {
     All(Index),
     /// Replaces only the keys with this prefix.
     Keys(Key),
-    /// Replaces only the ACL data. The index is the one at which the backup was saved.
+    /// Replaces only the ACL data. The value is the index at which the backup was saved. The
+    /// cluster continues above that index, so that later writes count as newer than the restored
+    /// data.
     Acl(Index),
 }
 
@@ -137,8 +139,11 @@ fn finish_restore(
     Ok(())
 }
 
-/// Replaces all tables if the scope is `All`, and otherwise only the ACL tables. Returns which
-/// kinds of data were replaced: ACL data, configuration entries or keys.
+/// Puts the tables from a backup into use: all of them for `RestoreScope::All`, and only the ACL
+/// tables for `RestoreScope::Acl`. A restore of a key prefix does not use this function.
+///
+/// Returns the kinds of data that were replaced, so that replication between datacenters can be
+/// told.
 fn replace_tables(
     writer: &mut Writer<'_>,
     staged: Tables,

@@ -60,7 +60,9 @@ pub enum Row {
     Entry(Arc<EntryRow>),
     /// The settings of the service mesh's certificate authority.
     MeshCa(Box<MeshCa>),
-    /// A record of which writes this datacenter has seen, for replication between datacenters.
+    /// A record of which writes this datacenter has made itself, and which it has replicated from
+    /// other datacenters. After a restore, replication uses these records to tell which writes the
+    /// restored data already includes.
     Lineage(Box<LineageRow>),
 }
 
@@ -299,7 +301,9 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
 /// Returns the sum of [`Row::bytes`] over the rows that `is_saved` accepts. `is_saved` must accept
 /// all keys, instances and checks, because their sizes come from running totals.
 pub(crate) fn bytes(tables: &Tables, is_saved: impl Fn(&Row) -> bool) -> u64 {
-    // Measure a copy of the tables without keys, instances and checks, then add their totals.
+    // Adding up the sizes of millions of keys, instances and checks would take seconds, so their
+    // tables keep running totals. Only the remaining rows have to be measured one by one. To visit
+    // just those, make a copy of the tables without keys, instances and checks.
     let mut small_tables = Tables {
         kv: KvTables::default(),
         ..tables.clone()

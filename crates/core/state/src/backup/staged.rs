@@ -40,10 +40,8 @@ pub(crate) struct StagedRestore {
     pub progress: RestoreProgress,
     pub tables: Tables,
     /// The first loaded instance of each service. Later instances of the service share their
-    /// identical fields with it, to save memory.
-    ///
-    /// The catalog could supply such an instance too, but a backup is ordered by node, so each
-    /// lookup would hit a different part of the catalog's large tables.
+    /// identical fields with it, to save memory. Looking an instance up in this small table is
+    /// faster than finding one in the large tables of the catalog.
     pub(super) examples: Table<ServiceName, Arc<ServiceRow>>,
 }
 
@@ -225,10 +223,10 @@ impl StagedRestore {
             row = Arc::new(row.without_session());
         }
         if let Some(replaced) = self.tables.kv.put(row) {
-            // The backup contains this key twice, so the second row has replaced the first. For a
-            // key that was written only once, the row itself stores who created the key and when.
-            // Move that information from the replaced row into the KV history, so that it is not
-            // lost.
+            // A well-formed backup contains each key once, but the tables must stay consistent even
+            // if it has a key twice. The KV history may still refer to the replaced row, because it
+            // stores a key's creation time and author in the row itself. Move that information out
+            // of the row, as any other overwrite of a key does.
             self.tables.history.convert_to_list(&replaced);
         }
     }

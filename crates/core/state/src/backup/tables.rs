@@ -17,8 +17,10 @@ pub(crate) struct BackupTables {
 }
 
 impl BackupTables {
-    /// Returns a copy for the immutable state that readers see. If a restore is in progress, the
-    /// copy has only as much of the restore's data as a Raft snapshot needs.
+    /// Returns a copy for the immutable state from which queries are answered and Raft snapshots
+    /// are written. If a restore is in progress, a snapshot must contain the rows that have arrived
+    /// so far, so the copy includes them. It omits the catalog's lookup tables for those rows,
+    /// because sharing them would slow the restore down.
     pub fn for_view(&self) -> BackupTables {
         let staged = self
             .staged

@@ -23,8 +23,8 @@ use crate::acl::{
 /// The name of the ACL policy that lets new nodes join. A token that links to this policy may
 /// request a TLS certificate for a new node name through `auto_encrypt`.
 pub const NEW_NODE_POLICY: &str = "tribune-new-node";
-/// The gossip event that asks all agents to report their tokens. Unlike the events of users, it has
-/// no payload.
+/// The gossip event that a server sends before a restore, to ask all agents which ACL tokens they
+/// use. The restore keeps those tokens, so that no agent is locked out. The event has no payload.
 pub const REPORT_EVENT: &str = "tribune:report-tokens";
 /// When two ACL policies or roles with the same name must both be kept, as can happen in a restore,
 /// one is renamed. Its new name is the old name, this separator, and a unique suffix.
@@ -38,8 +38,9 @@ pub fn is_new_node_policy(name: &str) -> bool {
     name.split(KEPT_SEPARATOR).next() == Some(NEW_NODE_POLICY)
 }
 
-/// Returns a new name, `NAME-kept-SUFFIX`, for an ACL policy or role whose name is taken by another
-/// one. This lets both survive when a restore or replication brings them together.
+/// Returns a new name, `NAME-kept-SUFFIX`, for one of this cluster's ACL policies or roles. A
+/// restore or replication may bring in another one with the same name, and renaming the existing
+/// one lets both survive. Callers pass a part of its id as `suffix`, to make the new name unique.
 pub fn kept_name(name: &str, suffix: &str) -> String {
     // The name is cut to 100 characters, and the suffix to 8.
     format!("{name:.100}{KEPT_SEPARATOR}{suffix:.8}")
@@ -68,12 +69,10 @@ pub struct TokenUse {
 /// from the cluster's current ACL tables, `present`, into the backup's tables, `restored`. Returns
 /// a summary of the tokens that the restore keeps, removes and adds.
 ///
-/// The copied rows get indexes above `saved_at`, the index at which the backup was saved, so that
-/// they count as new writes. Another datacenter may already have replicated everything up to
-/// `saved_at`. That datacenter could mistake a copied row with a lower index for an old row that
-/// has been deleted.
-///
-/// A token that also exists in the backup can keep the backup's indexes instead: see `keep_token`.
+/// Rows that are added to `restored` get indexes above `saved_at`, the index at which the backup
+/// was saved, so that they count as new writes. Another datacenter may already have replicated
+/// everything up to `saved_at`. If that datacenter lacked a row with a lower index, it would
+/// conclude that it had seen the row before, and that the row had since been deleted.
 pub fn keep_needed(
     present: &AclTables,
     (restored, saved_at): (&mut AclTables, Index),
@@ -111,9 +110,10 @@ pub fn keep_needed(
     changes
 }
 
-/// Returns the hashed secrets of the current tokens that a restore would remove or give fewer
-/// permissions, only because no agent has reported using them. A token leaves this set once an
-/// agent's report of it is added to `usage`.
+/// A restore replaces the ACL tokens with those in the backup, but keeps any current token that an
+/// agent reports as in use. This returns the hashed secrets of the tokens for which such a report
+/// would matter, and has not arrived in `usage`. Without a report, each of these tokens will be
+/// removed or lose permissions.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
     let has_manager = has_common_manager(present, restored);
     tokens(present)
@@ -131,8 +131,9 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
 /// added to those from the backup.
 enum TokenNeed {
     Always,
-    /// The restore keeps the token only if an agent says that it uses it. The value is the hash of
-    /// the token's secret, by which agents identify it.
+    /// The token survives the restore only if an agent reports that it uses the token, and so would
+    /// be locked out without it. The value is the hash of the token's secret, by which agents
+    /// identify the token in their reports.
     IfInUse(u64),
     /// The backup contains the same token, with at least the permissions that the token has now. So
     /// the restore can simply use the backup's version.
@@ -142,16 +143,16 @@ enum TokenNeed {
     Never,
 }
 
-/// Decides whether a restore must carry over `row`, a token of the running cluster, so that nobody
-/// is locked out. For example, the tokens of agents, of replication and of the operator who
-/// requested the restore must keep working.
+/// Decides whether the current token `row` must survive a restore, which otherwise replaces all
+/// tokens with those in the backup. For example, the tokens of agents, of replication and of the
+/// operator who requested the restore must keep working.
 ///
-/// The token need not be carried over if its version in the backup has all its current permissions,
-/// or has `acl:write` and so can grant itself the rest.
+/// Nothing needs to be done if the backup has the same token with all its current permissions, or
+/// with `acl:write`, which lets it grant itself any permission.
 ///
-/// `has_manager` is true if some permanent token has `acl:write` both before and after the restore.
-/// If it is false, permanent tokens with `acl:write` are carried over too, so that someone can
-/// still manage ACLs.
+/// Someone must also still be able to manage ACLs. `has_manager` is true if a token that never
+/// expires has `acl:write` both before and after the restore. If there is none, all current tokens
+/// that have `acl:write` and never expire must survive.
 fn token_need(
     present: &AclTables,
     row: &AclRow,
@@ -184,11 +185,12 @@ fn token_need(
     }
 }
 
-/// Returns the backup's version of the cluster's current token `row`. The backup's version is
-/// preferred, so that a restore can repair a broken policy.
+/// Returns the backup's version of the cluster's current token `row`. A restore brings that
+/// version's permissions back where it can, because the operator may be restoring in order to undo
+/// a bad change to them.
 ///
-/// Returns `None` if the backup lacks the token, or if its version there has lost a vital ability
-/// of `row`: to manage ACLs, or to act as an agent's token.
+/// Returns `None` if the backup lacks the token. Also returns `None` if `row` may manage ACLs or
+/// act as an agent's token, and the backup's version may not.
 fn usable_version<'a>(
     present: &AclTables,
     row: &AclRow,
@@ -321,10 +323,11 @@ fn covers_permissions(
     if !has_all_rules {
         return false;
     }
-    // The rules from policies were compared above. A token also gets permissions from service
-    // identities, node identities and templated policies. So check that the backup's version of the
-    // token (`old`) has each of those that the current version (`row`) has. `all_grants` includes
-    // the ones that a token has through its roles.
+    // The backup's version of the token (`old`) can replace the current one (`row`) only if no
+    // permission is lost. The rules from policies were compared above. A token also gets
+    // permissions from service identities, node identities and templated policies, so `old` must
+    // have each of those that `row` has. `all_grants` includes the ones that a token has through
+    // its roles.
     present
         .all_grants(row)
         .filter(|grant| !matches!(grant, Grant::Link { .. }))
@@ -335,14 +338,13 @@ fn covers_permissions(
 /// ACL tables of the backup. The policies and identities of its roles are attached to the token
 /// directly, since the backup's roles may differ.
 ///
-/// `old` is the backup's version of the same token, as chosen by `usable_version`. It is `None` if
-/// the backup lacks the token, or if the backup's version is unusable because it would take away
-/// the ability to manage ACLs or to serve as an agent's token.
+/// `old` is the backup's version of the same token, if `usable_version` has found one. The operator
+/// may be restoring in order to undo a bad change to the token, so the token gets the permissions
+/// of `old` back, in addition to its current ones.
 ///
-/// If `old` is given, the stored token gets the permissions of both versions, so that a restore can
-/// repair a token whose permissions were broken. But some permissions of `old` may have been
-/// revoked on purpose, and must not spread to other datacenters. So the stored token keeps the
-/// modify index of `old`, and replication does not see it as a new write.
+/// That can also bring back a permission that was revoked on purpose. To keep such a permission
+/// from reaching other datacenters, the token gets the modify index of `old`, so that replication
+/// does not see a new write.
 fn keep_token(
     present: &AclTables,
     row: &AclRow,
@@ -360,10 +362,10 @@ fn keep_token(
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // `kept` is the current token that must survive the restore. If the backup has a token with the
-    // same secret, give `kept` that token's accessor id, so that `kept` replaces it. The parameter
-    // `old` cannot be used for this check, because it can be `None` even though the backup has the
-    // token.
+    // `kept` is the current token that must survive the restore. The backup may have a token with
+    // the same secret, and two tokens must not share a secret. So give `kept` the accessor id of
+    // the backup's token, which `kept` then overwrites. Do this even if `usable_version` has
+    // rejected the backup's token, in which case `old` is `None`.
     if let Some(same_secret) = same_token(restored, row) {
         kept.id = same_secret.id.clone();
         kept.create_index = same_secret.create_index;
@@ -374,8 +376,9 @@ fn keep_token(
     restored.put(Arc::new(kept));
 }
 
-/// Returns grants that give the token `row` its present permissions after the restore. Adds the
-/// policies that they link to, if `restored` lacks them.
+/// The current token `row` is to survive a restore, and must not lose any permission. This returns
+/// the policy links and identities that the token needs for that. If the backup's tables,
+/// `restored`, lack one of the linked policies, this adds the policy to them.
 fn carry_over_grants(
     present: &AclTables,
     row: &AclRow,
@@ -399,7 +402,9 @@ fn carry_over_grants(
                     name: String::new(),
                 });
             }
-            // A link to a role is dropped, because `all_grants` also yields the role's contents.
+            // The token links to a role, which may be different or missing in the backup. Leave the
+            // link out of the result. This loop also visits the role's policies and identities, so
+            // the token gets those directly.
             Grant::Link { .. } => {}
             other => grants.push(other.clone()),
         }

@@ -80,7 +80,9 @@ impl From<NodeService> for ServiceRow {
         let valid_weights =
             take(&mut sent.weights).filter(|weights| weights_complaint(*weights).is_none());
         let weights = valid_weights.unwrap_or(api::Weights::ONE);
-        // The typed fields are taken out of `sent`, so that `other` stores only what remains.
+        // Each field that has its own place in `ServiceRow` is moved out of `sent`. Whatever is
+        // left in `sent` is then stored in the field `other`, so that these fields are not stored
+        // twice.
         ServiceRow {
             kind: take(&mut sent.kind).into(),
             id: take(&mut sent.id).into(),

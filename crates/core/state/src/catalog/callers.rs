@@ -25,7 +25,8 @@ impl Callers {
         }
     }
 
-    /// Undoes one call of `add` with the same arguments.
+    /// Forgets the upstreams that `add` has recorded for `endpoint`, a sidecar or other mesh
+    /// instance of the service `caller`.
     pub fn remove(&mut self, endpoint: &ServiceRow, caller: &ServiceName) {
         for destination in destinations(endpoint) {
             let pair = (destination, caller.clone());
@@ -65,7 +66,8 @@ fn destinations(endpoint: &ServiceRow) -> impl Iterator<Item = ServiceName> {
         .map(|upstream| ServiceName::from(upstream.destination_name).folded())
 }
 
-/// The part of an instance's untyped fields that is needed to find its upstreams.
+/// A catalog row keeps an instance's proxy settings in encoded form, in `ServiceRow::other`. This
+/// type decodes just enough of them to find the instance's upstreams.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct EndpointFields {

@@ -100,8 +100,10 @@ fn check_name_and_id(tables: &Tables, desired: &NodeRow) -> Result<Option<Arc<No
     };
 
     let is_same_node = name_holder.id.eq_ignore_ascii_case(&desired.id);
-    // A node that was registered without an id may be given one, unless that id already belongs to
-    // a node with a different name.
+    // `name_holder` is the stored node that has the name being registered. If it has no id yet,
+    // this registration is not a conflict: it just gives the node its first id. That does not apply
+    // if the id belongs to another stored node (`renamed_from`), which would then be taking over
+    // the name.
     let is_first_id = name_holder.id.is_empty() && renamed_from.is_none();
     if !is_same_node && !is_first_id && is_alive(tables, name_holder) {
         let id = match renamed_from {

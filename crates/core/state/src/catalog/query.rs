@@ -101,8 +101,11 @@ pub struct ServiceRead {
 }
 
 impl ServiceRead {
-    /// Returns the kinds of change that wake this read. If the service has no instance, the index
-    /// of the answer also rises with changes to other services, so those wake it too.
+    /// Returns the kinds of change that wake this read when it blocks.
+    ///
+    /// A service without instances has no index of its own, so the read reports an index that all
+    /// such services share. Changes to other services can raise that shared index, so they must
+    /// wake the read too.
     fn topics(&self, tables: &CatalogTables) -> Vec<Topic> {
         let service = self.service.folded();
         if self.connect {
@@ -190,7 +193,8 @@ pub enum CatalogBody {
 }
 
 impl From<Catalog> for CatalogQuery {
-    /// Builds a query for all of these rows, without filters and in the tables' order.
+    /// Builds a query for everything that `what` selects, without a filter and without sorting by
+    /// network distance.
     fn from(what: Catalog) -> CatalogQuery {
         CatalogQuery {
             what,
@@ -242,7 +246,8 @@ impl CatalogQuery {
             | Catalog::Census => {
                 vec![Topic::Nodes, Topic::Services, Topic::Checks]
             }
-            // The answer never changes, so the query waits on a topic that rarely does.
+            // The query `Nothing` always has an empty answer, so waking it is wasted work. Let it
+            // wait for a change to the cluster's own settings, which is rare.
             Catalog::Nothing => vec![Topic::System],
         }
     }

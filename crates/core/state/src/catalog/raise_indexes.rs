@@ -71,12 +71,11 @@ pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
 /// Raises the blocking-query index of every service with an instance on `node`. Call it after the
 /// node or one of its node-level checks has changed.
 pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
-    // One Raft log entry can change the same node several times. The blocking-query indexes of the
-    // node's services need to be raised only the first time, so return early after that. An
-    // instance that the same entry registers later raises its service's index itself.
+    // One Raft log entry can change the same node several times. The first call sets the index of
+    // each of the node's services to that entry's index, so later calls can return early.
     //
-    // Returning early also skips the change events below, which older versions of Tribune emit
-    // every time. All servers must emit the same events, so return early only once the whole
+    // Older versions of Tribune do not return early, and so emit the events below on every call.
+    // All servers must apply an entry in exactly the same way, so return early only once the whole
     // cluster has upgraded.
     let is_first_touch = writer.touched_nodes.insert(node.folded());
     if !is_first_touch && writer.tables.system.level >= LEVEL_TOUCH_ONCE_PER_ENTRY {

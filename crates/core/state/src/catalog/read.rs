@@ -50,8 +50,10 @@ pub(crate) fn body(
     }
 }
 
-/// Computes the answer to a query from the given rows instead of the tables. The rows are the
-/// instances of the queried service, or all nodes, already limited to what the caller may read.
+/// Answers a catalog query without the catalog's tables. A client agent uses this to answer from
+/// the rows that it has cached: the instances of the queried service, or all nodes. The rows must
+/// already be limited to what the caller may read.
+///
 /// Returns `None` if the query needs any other rows.
 pub(crate) fn body_of_rows<'a>(
     query: &CatalogQuery,
@@ -85,13 +87,19 @@ pub(crate) fn body_of_rows<'a>(
 }
 
 /// Returns two indexes for a catalog query, without computing its answer. `answer` is the index to
-/// report to the client, and `change` decides when a blocking query wakes up.
+/// report to the client. A blocking query returns once `change` is above the index that its client
+/// has sent.
+///
+/// The two are usually equal. But a query for one service's checks reports an index that rises with
+/// every check in the catalog, as in Consul. Its `change` ignores other services, so that it does
+/// not wake needlessly.
 pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndexes {
     let answer = answer_index(tables, query);
     let change = match &query.what {
-        // As in Consul, a query for one service's checks reports an index that rises when any check
-        // in the catalog changes. A blocking query should wake only for changes to this service, so
-        // cap `change` at the service's own index.
+        // As in Consul, a query for one service's checks reports an index (`answer`) that rises
+        // when any check in the catalog changes. A blocking query should wake only for changes to
+        // this service. So the index that decides when it wakes (`change`) must not exceed the
+        // service's own index.
         //
         // Source: Consul's behaviour, as recorded in transcripts/agent/alias, random/catalog1.
         Catalog::ServiceChecks(service) => answer.min(tables.indexes.of_service(service)),
@@ -273,8 +281,9 @@ impl Reader<'_> {
         self.permissions.shows(Resource::Node, &row.node)
     }
 
-    /// Returns a node's instances and checks, with only the fields that are needed to count them.
-    /// No row is hidden, because `may_ask` requires `operator:read` for the whole query.
+    /// Returns a node's instances and checks for the query `Catalog::Census`, which only counts
+    /// them, and so needs few of their fields. The rows are not filtered by the caller's ACL
+    /// permissions, because the query as a whole requires `operator:read`.
     fn census(&self, node: &NodeName) -> NodeInfo {
         let services = self.tables.services_on(node).map(|row| {
             Arc::new(ServiceRow {
@@ -431,7 +440,9 @@ impl Reader<'_> {
         found
     }
 
-    /// Finds the first node with this address, or else the first such instance and its node.
+    /// Finds the first node that has this IP address, and returns it with an empty list of
+    /// instances. If there is none, finds the first service instance that has the address, and
+    /// returns its node and a list with just that instance.
     fn at_address(&self, address: IpAddr) -> Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)> {
         let printed = address.to_string();
         // An IPv4 address has only one spelling, and comparing strings is faster than parsing them.
@@ -483,10 +494,10 @@ impl Reader<'_> {
     /// If the filter can match only the checks of certain nodes, returns their lowercase names.
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
         let filter = self.query.filter.as_ref()?;
-        // An answer tells the caller whether ACLs have hidden any of the rows that were visited. If
-        // only the nodes that the filter names were visited, the caller could use that to find out
-        // whether a hidden node exists. So use this optimization only if the caller may read the
-        // whole catalog.
+        // The names that this function returns let a query read only those nodes' checks, instead
+        // of all checks. But the answer tells the client whether ACLs have hidden any check that
+        // the query read. By naming one node in its filter, a client could thus find out whether a
+        // hidden node exists. So return no names unless the client may read the whole catalog.
         if !self.permissions.shows_whole_catalog() {
             return None;
         }

@@ -10,7 +10,10 @@ use super::rows::{CheckRow, CheckStatus};
 const FLAPPING_PERIOD_S: u32 = 10 * 60;
 
 /// The times at which a check was created and changed its status, in seconds since 1970, or 0 if
-/// unknown. Any two values compare as equal, so that check rows compare only by replicated fields.
+/// unknown.
+///
+/// Snapshots do not contain these times, so they can differ between servers. Any two values of this
+/// type therefore compare as equal, so that the times do not make two check rows unequal.
 #[derive(Clone, Copy, Default)]
 pub struct StatusChanges {
     created_s: u32,

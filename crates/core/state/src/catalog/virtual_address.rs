@@ -58,7 +58,10 @@ impl VirtualAddresses {
         (lowest <= NUMBER_MAX).then_some(lowest)
     }
 
-    /// Reserves the virtual address stored in an endpoint's row. Call it for every mesh endpoint.
+    /// Marks the virtual IP address in the row of a mesh endpoint, such as a sidecar, as taken by
+    /// `service`. Call this whenever such a row is added to the catalog. Snapshots store the
+    /// addresses only in rows, so this is also how the table of addresses is rebuilt from a
+    /// snapshot.
     pub fn add_endpoint(&mut self, row: &ServiceRow, service: &ServiceName) {
         if let Some(number) = stored_number(row) {
             self.assign(service, number);
@@ -72,8 +75,9 @@ impl VirtualAddresses {
         if (NUMBER_MIN..=NUMBER_MAX).contains(&wanted) {
             self.assign(service, wanted);
         }
-        // `number_for` returns the offset of the service's address, which may just have been
-        // assigned above. If the service still has no address, it returns the lowest free offset.
+        // If `wanted` was invalid or taken, the service may still have no address. `number_for`
+        // returns the service's address if it has one, and otherwise the lowest free one. It
+        // returns `None` if all addresses are taken.
         let Some(number) = self.number_for(service) else {
             return 0;
         };

@@ -63,9 +63,10 @@ impl WatchIndexes {
             .unwrap_or_else(|| self.of_absent_service())
     }
 
-    /// Returns the index that a query for a service's checks reports if it also filters by node
-    /// metadata. This is the service's own index, which also rises when one of its nodes changes.
-    /// For a service without instances, it is the index of the whole catalog.
+    /// Returns the index to report for a query that lists a service's checks and filters them by
+    /// node metadata. A change to a node can change that answer, but does not raise the index of
+    /// the checks table. So this returns the service's own index, which does rise when one of its
+    /// nodes changes. For a service without instances, it returns the index of the whole catalog.
     pub fn of_service_checks(&self, service: &ServiceName) -> Index {
         let catalog_index = || self.all.nodes.max(self.all.services).max(self.all.checks);
         self.by_service
@@ -99,7 +100,9 @@ impl WatchIndexes {
         self.by_service.keys()
     }
 
-    /// The index of a node and its instances. An unknown node has that of the latest node removal.
+    /// Returns the blocking-query index of a node and its instances. For a node that does not
+    /// exist, this is the index at which any node was last removed. That way, the index rises when
+    /// a node is removed, instead of falling to 0.
     pub fn of_node(&self, node: &NodeName) -> Index {
         self.by_node
             .get(&node.folded())
@@ -107,11 +110,13 @@ impl WatchIndexes {
             .unwrap_or(self.all.node_extinct)
     }
 
-    /// Returns the kind of change that must wake a blocking query for a service without instances.
+    /// A blocking query for a service without instances wakes when an instance is registered. It
+    /// must also wake when the index that it reports rises, and this returns the kind of change
+    /// that causes that.
     ///
-    /// Such a query reports the index at which any service was last removed, so it waits for the
-    /// next removal. If no service has ever been removed, it reports the index of the last change
-    /// to any service, and waits for the next such change.
+    /// The query reports the index at which any service was last removed, so the result is normally
+    /// `Topic::ServiceRemoved`. If no service has ever been removed, the reported index rises with
+    /// every change to a service, and the result is `Topic::Services`.
     pub fn topic_of_absent(&self) -> Topic {
         if self.no_service_ever_removed() {
             Topic::Services

@@ -244,9 +244,11 @@ fn service_event(row: &ServiceRow, service: &ServiceName, change: RowChange) -> 
     }
 }
 
-/// Reports the checks of an instance as changed after its service name has changed, because queries
-/// now find them under the new name. The check rows keep the service name and the tags that they
-/// were registered with.
+/// Wakes the queries for an instance's checks after the instance was registered under a different
+/// service name. The checks then appear in the answers for the new service.
+///
+/// The check rows themselves are not rewritten. As in Consul, their own fields still show the
+/// service name and the tags from when the checks were registered.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/random/agent2.
 fn touch_checks_of(writer: &mut Writer<'_>, row: &ServiceRow) {
@@ -371,7 +373,9 @@ fn touch_check(
     writer.tables.catalog.indexes.all.checks = writer.index;
     writer.events.push(check_event(row, instance, change));
     match instance {
-        // Unlike `touch_instance`, this leaves the indexes of nodes and of the service list alone.
+        // The check belongs to a service instance, so wake the queries for that service. Queries
+        // for the list of services or for a node's services show no checks, so their indexes stay
+        // as they are.
         Some(instance) => touch_checked(writer, instance),
         None => touch_instances_on(writer, &row.node),
     }

@@ -10,8 +10,8 @@ use tribune_positional::DeserializePositional;
 
 use crate::ids::Index;
 
-/// The feature gates that have been set. The leader creates this row, without any gates, once all
-/// servers support feature gates.
+/// The feature gates that have been set. Once all servers support feature gates, the leader creates
+/// this row with the gates from its own configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct FeatureGates {
     /// The setting of each gate, by the gate's name.
@@ -42,8 +42,9 @@ pub struct FeatureGatesSet {
     /// Whether each gate should be enabled, by the gate's name.
     pub gates: BTreeMap<String, bool>,
     pub source: GateSource,
-    /// If set, the write succeeds only if the gates last changed at this index. Index 0 means that
-    /// the row of gates must not exist yet.
+    /// The index for a check-and-set. If given, the write succeeds only if the last change to any
+    /// of the cluster's feature gates was at this index. Index 0 means that the feature gates must
+    /// never have been written.
     pub cas: Option<Index>,
 }
 

@@ -98,8 +98,9 @@ pub(crate) fn info(tables: &Tables) -> SystemInfo {
 
 /// Applies a command that maintains the cluster itself. The outcome depends on the command:
 ///
-/// - `ReapOldest` and `Barrier` return `Outcome::Done`. They emit no `Event::System`, so blocking
-///   queries for the cluster's servers and settings do not wake up.
+/// - `ReapOldest`, which removes old KV tombstones, and `Barrier`, which does nothing, return
+///   `Outcome::Done`. Neither changes the cluster's servers or settings, so neither wakes the
+///   blocking queries for those.
 /// - `FeatureGates` returns a flag that says whether its check-and-set condition held.
 /// - All others return a flag that says whether anything has changed.
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome {
@@ -143,8 +144,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         }
         SystemCommand::FeatureGates(set) => {
             match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
-                // `set` has changed the feature gates. Set `is_changed` to true, so that the code
-                // after the `match` announces the change and reports success.
+                // At least one feature gate has changed. The code after the `match` wakes the
+                // blocking queries and reports success.
                 Some(true) => true,
                 // The feature flags already have the requested values, which counts as success.
                 Some(false) => return Outcome::Flag(true),

@@ -41,17 +41,18 @@ pub struct ModeRow {
     pub mode: Mode,
     /// The index at which the `mode` field last changed.
     pub index: Index,
-    /// The index at which the most recently restored backup was saved, or `None` if there has been
-    /// no full restore since this row was created. Partial restores are ignored.
+    /// The index at which the most recently restored backup was saved. A migration from Consul
+    /// reads this to verify that Consul's data has arrived. It is `None` if there has been no full
+    /// restore since the cluster's mode was first set.
     pub restored_backup: Option<Index>,
 }
 
 /// Switches the cluster to the mode `wanted`, which decides whether it accepts writes. Returns true
 /// if the mode changed.
 ///
-/// There is one exception. In the mode `Withdrawn`, a cluster refuses writes and also hides its
-/// servers from Consul's agents. A request for `Standby`, which only refuses writes, leaves such a
-/// cluster in `Withdrawn`.
+/// A cluster in the mode `Withdrawn` stays in that mode if `Standby` is requested. Both modes
+/// refuse writes, so the request is already met. Switching would only make the cluster's servers
+/// visible to Consul's agents again.
 pub(super) fn set(row: &mut Option<ModeRow>, wanted: Mode, index: Index) -> bool {
     let current = row.map(|row| row.mode);
     let mode = wanted.after(current);

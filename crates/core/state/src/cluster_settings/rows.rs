@@ -63,7 +63,8 @@ pub struct System {
     /// The newest format version of log commands that the cluster may write. It rises only when
     /// every server supports the next version.
     pub level: Level,
-    /// The offset that is added to a log position to get the index that clients see.
+    /// The offset that is added to a Raft log position to get the index that clients see. A restore
+    /// raises the offset, so that new writes get higher indexes than the rows from the backup have.
     pub index_base: u64,
     /// The index of the last change of these settings.
     pub index: Index,
@@ -72,9 +73,10 @@ pub struct System {
     pub stamp_ms: u64,
     /// The recoveries of the cluster after a loss of most servers, oldest first.
     pub recoveries: Vec<Recovery>,
-    /// Counts how long the cluster has been running, to measure the age of rows without trusting
-    /// dates. It is `None` until the cluster's format version reaches
-    /// [`crate::level::LEVEL_EXPIRY`]. A snapshot stores it in a separate record.
+    /// Measures how long the cluster has been running. This gives the age of stored data, such as a
+    /// token or an old value of a key, even if a leader's system clock jumps. It is `None` until
+    /// the cluster's format version reaches [`crate::level::LEVEL_EXPIRY`]. A snapshot stores it in
+    /// a separate record.
     #[serde(skip)]
     pub age_clock: Option<AgeClock>,
 }
@@ -94,19 +96,23 @@ impl Default for System {
 }
 
 impl System {
-    /// Returns the current time for internal deadlines and ages, which users never see. This is the
-    /// wall time until the cluster's format version reaches [`crate::level::LEVEL_EXPIRY`]. From
-    /// then on, it advances only by the time that the cluster has been running, so a jump of the
-    /// wall clock does not affect it.
+    /// Returns the current time for measuring deadlines and ages. It advances only while the
+    /// cluster runs, so a jump of the system clock does not affect it. It is not a real date, and
+    /// must not be shown to users.
+    ///
+    /// Older versions of Tribune cannot measure this time. So until all servers support the data
+    /// format [`crate::level::LEVEL_EXPIRY`], this returns the wall-clock time instead.
     pub fn running_ms(&self) -> u64 {
         self.age_clock
             .as_ref()
             .map_or(self.stamp_ms, AgeClock::now_ms)
     }
 
-    /// Returns the lowest index that a query may report, which is normally 1. If the cluster has
-    /// been rebuilt from one server after losing its quorum, this is the first index after the
-    /// latest rebuild.
+    /// Returns the lowest index that a query may report, which is normally 1.
+    ///
+    /// If the cluster has lost its quorum and was rebuilt from one server, this is the index at
+    /// which it resumed. The lost servers may have shown clients higher indexes than the surviving
+    /// server had, and a client must not see its index go backwards.
     pub(crate) fn index_min(&self) -> Index {
         self.recoveries
             .last()

@@ -52,12 +52,9 @@ pub enum DataFormat {
     Two = 2,
 }
 
-/// The first byte of every encoded log entry, snapshot record or message. A future data format will
-/// put its own number in this byte, so that this version of Tribune rejects data that it cannot
-/// read.
-///
-/// The byte does not distinguish the two formats that exist so far: it is 1 for both format 1 and
-/// format 2.
+/// The first byte of every encoded log entry, snapshot record or message. Both data formats that
+/// exist so far use the value 1. A future data format will use a different value, so that this
+/// version of Tribune rejects data that it cannot read.
 const MARK: u8 = 1;
 
 /// The byte that follows an encoded answer if ACLs have filtered it.
@@ -126,8 +123,10 @@ pub fn decode_query(bytes: &[u8]) -> Result<(Query, Caller), CodecError> {
     decode(bytes)
 }
 
-/// Encodes the answer to a query, or returns `None` if it would be larger than `bytes_max`. An
-/// answer that ACLs have filtered gets one extra byte at the end.
+/// Encodes the answer to a query, or returns `None` if it would be larger than `bytes_max`.
+///
+/// If ACLs have hidden rows from the answer, one extra byte at the end tells the receiver so. Other
+/// answers lack that byte, so that older agents without ACL support can still decode them.
 pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
     if answer.is_filtered {
         encode(&(answer, FILTERED), bytes_max)
@@ -164,7 +163,8 @@ pub fn decode_answer(bytes: &[u8]) -> Result<Answer, CodecError> {
     }
 }
 
-/// Decodes the format mark and one value. No bytes may remain after the value.
+/// Checks that the first byte names a known data format, and decodes one value from the bytes after
+/// it. No bytes may remain after the value.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
     match postcard::take_from_bytes(without_mark(bytes)?) {
         Ok((value, [])) => Ok(value),
@@ -172,8 +172,9 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Codec
     }
 }
 
-/// Encodes the operations of a read-only transaction. They have no format mark of their own,
-/// because they travel inside a query.
+/// Encodes the operations of a read-only transaction. Unlike other encoded values, the result does
+/// not start with a byte that names the data format. It is always embedded in an encoded query,
+/// which already has that byte.
 pub fn encode_ops(ops: &[TxnOp]) -> Vec<u8> {
     append(ops, Vec::new())
 }

@@ -58,7 +58,9 @@ pub(crate) fn of(tables: &Tables, query: &CatalogQuery) -> Vec<(&'static str, Se
     rows.map(|row| (kind, row.name.as_str().into())).collect()
 }
 
-/// Returns true if `*` includes `service` at a gateway of this kind.
+/// A gateway's configuration entry can list the wildcard `*` instead of naming services. Returns
+/// true if that wildcard applies to `service`. For an ingress gateway, it applies to the services
+/// in the mesh. For a terminating gateway, it applies to the ordinary services outside the mesh.
 fn is_covered_by_wildcard(tables: &Tables, gateway_kind: &str, service: &ServiceName) -> bool {
     let is_in_mesh = tables.catalog.endpoints(service).next().is_some();
     if gateway_kind == kind::INGRESS {
@@ -110,11 +112,9 @@ pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     };
 
     let mut highest = entry_indexes.gateways;
-    // An ingress gateway's wildcard `*` applies to a service only if the service has sidecar
-    // proxies or Connect-native instances. So the index of an ingress query must rise whenever
-    // those proxies or instances change. `CatalogQuery::topics` makes sure that a blocking ingress
-    // query is also woken then. A Connect query needs no extra step, because its index already
-    // covers them.
+    // An ingress gateway that is configured for the wildcard `*` leads to a service only if that
+    // service is in the mesh. Adding or removing the service's sidecars or Connect-native instances
+    // can thus change the answer to an ingress query. So include the index of their last change.
     if let Catalog::Ingress(read) = &query.what
         && !names.is_empty()
     {

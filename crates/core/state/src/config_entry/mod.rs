@@ -102,10 +102,11 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list(ALL_KINDS) {
         insert(writer.tables, EntryRow::clone(row));
-        // In log formats older than `LEVEL_ADDRESSES`, a configuration entry with non-ASCII names
-        // could lose its virtual IP address on some servers but not on others. The `insert` above
-        // has repaired that. Mark `row` as changed if it has such a name, even if this server had
-        // nothing to repair, so that all servers report the same changes to their clients.
+        // In log formats older than `LEVEL_ADDRESSES`, a bug in the lookup of non-ASCII names could
+        // free a virtual IP address that a configuration entry still needed. That may have happened
+        // on some servers but not on others. The `insert` above has reserved the entry's addresses
+        // anew. Report every entry with a non-ASCII name as changed, even if this server had lost
+        // nothing, so that all servers report the same changes to their clients.
         let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
         if !is_ascii {
             touch(writer, row.key());
@@ -141,9 +142,9 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     if tables.system.level >= LEVEL_ADDRESSES {
         catalog.virtuals.unpin(service);
     } else {
-        // Log formats older than `LEVEL_ADDRESSES` keep no accurate count of how many configuration
-        // entries reserve a service's virtual address. So search the entries to find out whether
-        // any still needs it.
+        // The service must keep its virtual IP address if another configuration entry still refers
+        // to the service. In log formats older than `LEVEL_ADDRESSES`, the count of such entries is
+        // not accurate, so search the entries themselves.
         if is_address_reserved(entries, service) {
             return;
         }
@@ -159,9 +160,9 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
 
 /// Returns true if a configuration entry reserves the virtual IP address of a service.
 ///
-/// This check misses names with non-ASCII capital letters. Do not fix that: log entries from before
-/// the cluster upgraded to [`LEVEL_ADDRESSES`] must give the same result as they did in older
-/// versions of Tribune.
+/// This function is used only for log entries from before the cluster upgraded to
+/// [`LEVEL_ADDRESSES`]. It misses names with non-ASCII capital letters. Do not fix that, because
+/// those log entries must give the same result as they did in older versions of Tribune.
 fn is_address_reserved(entries: &EntryTables, service: &ServiceName) -> bool {
     let name = service.as_str();
     let has_own_entry = kind::WITH_ADDRESS

@@ -65,13 +65,15 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(
             destinations,
         } => {
             require_all(Resource::Service, chains)?;
-            // The answer includes the intentions of the services in `destinations`. This requires
-            // `service:read` for those services, and does not check the separate permission to read
-            // intentions. By default, `service:read` implies that permission.
+            // The answer includes the intentions that say who may call the services in
+            // `destinations`. For this query, `service:read` on those services is enough to see
+            // their intentions, even if a policy denies `intentions` access.
             require_all(Resource::Service, destinations)
         }
         EntryQuery::Intentions { services, .. } => require_all(Resource::Intention, services),
-        // A token with `acl:write` could grant itself all other permissions anyway.
+        // A secondary datacenter sends this query to replicate all configuration entries. That
+        // normally needs the two permissions in the next arm. Accept `acl:write` too, because a
+        // token that has it could grant itself those permissions anyway.
         EntryQuery::Copies if permissions.allows(Resource::Acl.write("")) => Ok(()),
         EntryQuery::Copies => {
             permissions.require(Resource::Operator.write(""))?;
@@ -80,8 +82,9 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(
     }
 }
 
-/// Returns the index that all queries for entries report: that of the last change to any entry, or
-/// the index of the system table if there has been none.
+/// Returns the index that every query for configuration entries reports, which is that of the last
+/// change to any entry. If no entry has ever been written, it is the index of the last change to
+/// the cluster's own settings.
 fn reported_index(tables: &Tables) -> Index {
     match tables.connect.mesh.entries.indexes.all {
         Index(0) => tables.system.index,
@@ -138,8 +141,8 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
 /// Returns what a blocking query must watch: every configuration entry that its answer contains, or
 /// would contain if the entry existed.
 ///
-/// A change of any other entry does not wake the query. It still raises the index that the query
-/// reports, because all entries share one index.
+/// All entries share one index. So a change to an unrelated entry does not wake the query, but the
+/// query reports a higher index when it times out.
 pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
     let mut topics: Vec<Topic> = match query {
         EntryQuery::Get { kind, name } => vec![entry_topic(kind, name)],
@@ -181,8 +184,9 @@ fn related_topics(entries: &EntryTables, chains: &[String], destinations: &[Stri
     topics.extend(services.map(|name| entry_topic(kind::DEFAULTS, name)));
     topics.extend(with_wildcard(destinations).map(intentions_topic));
     topics.push(Topic::GlobalEntries);
-    // The discovery chain of a single service includes the service's virtual IP address. Writing an
-    // intention or a gateway entry can assign that address, so the query must watch those too.
+    // The discovery chain endpoint asks for exactly one service and no intentions. Its response
+    // also shows the service's virtual IP address. A service gets such an address as soon as an
+    // intention or a terminating gateway names it, so this query must watch those entries too.
     if let ([service], []) = (chains, destinations) {
         topics.extend([intentions_topic(service), Topic::Gateways]);
     }

@@ -13,8 +13,8 @@ use crate::{Index, Secret, ServiceName};
 
 /// The estimated memory of one name in `EntryRow::links`, in addition to its characters.
 const LINK_BYTES: usize = 48;
-/// The estimated memory of one service that a terminating gateway lists, in addition to its name.
-/// This is more than `LINK_BYTES` because such a service also gets a virtual IP address.
+/// The estimated memory for each service that a terminating gateway's configuration entry lists,
+/// not counting the service's name. It includes the virtual IP address that each such service gets.
 const ADDRESSED_LINK_BYTES: usize = 256;
 
 /// One configuration entry, as the state stores it.

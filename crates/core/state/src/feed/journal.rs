@@ -55,9 +55,9 @@ pub(crate) struct FeedJournal {
     /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
     pub reaped: Index,
     /// The size in bytes of the row changes recorded since all subscribers were last woken. When
-    /// this exceeds half of the buffer's capacity, all subscribers are woken again and given the
-    /// current index. That keeps an idle subscriber's index from dropping out of the buffer, which
-    /// could force the subscriber to fetch all its rows again.
+    /// this exceeds half of the journal's capacity, all subscribers are woken and given the current
+    /// index. Otherwise, an idle subscriber would stay at an index older than any change that the
+    /// journal still holds, and might have to fetch all its rows again.
     bytes_since_turn: usize,
     /// The KV keys that were recently deleted because the session that held them ended. This list
     /// serves only `HistoryQuery::SessionDeletions`, and is not sent to the clients that subscribe
@@ -166,7 +166,8 @@ enum RowClass {
     Key,
     Node,
     Check,
-    /// An instance of the service whose name has this hash.
+    /// The row is a service instance. `service_hash` is a hash of the service's name, which is
+    /// cheaper to store and compare than the name itself.
     Instance {
         service_hash: u16,
     },
@@ -206,9 +207,12 @@ impl RowClass {
         }
     }
 
-    /// Returns the array index and the mask of the bit that represents `self` in the bit set
-    /// [`Page::class_bits`]. Services are spread over elements 1 to 15 by the hash of their name.
-    /// All other variants use element 0.
+    /// Each page of recorded changes has a bit set, [`Page::class_bits`], that says which classes
+    /// of row occur in it, so that subscribers can skip irrelevant pages. This returns the array
+    /// index and the mask of the bit for `self`.
+    ///
+    /// Services are spread over elements 1 to 15 of the array by the hash of their name. All other
+    /// classes use element 0.
     fn bit_position(self) -> (usize, u64) {
         match self {
             RowClass::Instance { service_hash } => {
@@ -221,7 +225,9 @@ impl RowClass {
         }
     }
 
-    /// True if one row can match both `self` and `other`. `AnyInstance` matches any service.
+    /// True if a change to a row of the class `other` may be relevant to a subscriber that wants
+    /// the class `self`. The classes must be equal, except that `AnyInstance` goes with the
+    /// instances of every service.
     fn overlaps(self, other: RowClass) -> bool {
         match (self, other) {
             (RowClass::AnyInstance, RowClass::Instance { .. })
@@ -250,9 +256,9 @@ impl FeedJournal {
     /// catalog before and after the entry, if the entry may have changed it.
     ///
     /// Returns true if the caller must wake all subscribers and give them the current index. That
-    /// is needed when the buffer was cleared, and each time half a buffer's worth of changes has
-    /// been added. Otherwise, a subscriber whose rows never change would stay at an old index until
-    /// the buffer had dropped the changes after that index.
+    /// is needed when the buffer was cleared, and each time half of it has been filled with new
+    /// changes. Otherwise, a subscriber whose rows never change would fall behind the oldest change
+    /// in the buffer, and might have to fetch all its rows again.
     pub fn record(
         &mut self,
         index: Index,
@@ -305,12 +311,8 @@ impl FeedJournal {
     /// Empties this buffer of recent row changes, so that it covers only the changes after `index`.
     /// This also makes the blocking queries of all clients that are waiting for row changes return.
     pub fn clear(&mut self, index: Index) {
-        // Discard all buffered row changes up to `index`, and reset the other fields. Keep
-        // `session_deletions`, which is a separate list that does not depend on the buffer.
-        //
-        // It is safe to forget `reaped`, the index at which tombstones were last removed. Only
-        // subscribers that have not reached `index` would need it, and the emptied buffer cannot
-        // serve them anyway.
+        // Reset every field except `session_deletions`. That list answers a separate query, and
+        // stays valid without the recorded row changes.
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
             complete_after: Some(index),
@@ -358,15 +360,17 @@ impl FeedJournal {
         self.complete_after.unwrap_or(newest) <= position.whole_index()
     }
 
-    /// Returns the changes after `position` that may belong to these topics, newest first.
+    /// Returns the changes after `position` that belong to these topics, newest first. The
+    /// selection is only approximate, so the result can also include changes to other rows, which
+    /// the caller must filter out.
     pub fn after(&self, position: Position, topics: &[FeedTopic]) -> impl Iterator<Item = &Change> {
         let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
         // Two `move` closures below need this list, so each gets its own copy.
         let page_classes = slot_classes.clone();
-        // One write can change several rows at the same index, and the subscriber at `position` may
-        // have received only some of those changes. `is_new` accepts all changes of a partly
-        // received index. The last filter in this function then removes the ones that the
-        // subscriber already has.
+        // `position` says how far the subscriber has read. One write can change several rows at the
+        // same index, and the subscriber may have received only some of them. `whole_index` then
+        // returns the index before that write, so `is_new` accepts all changes of the write. The
+        // last filter in this function removes the ones that the subscriber already has.
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
         // First skip whole pages that are too old or have no wanted row. Then apply the same two

@@ -133,7 +133,9 @@ impl FeedTopic {
     }
 }
 
-/// One row that is sent to a subscriber to changes. Variants are appended, never reordered.
+/// A piece of data whose changes a client can subscribe to, such as a KV key or a service instance.
+/// The encoding identifies a variant by its position, so add new variants at the end and never
+/// reorder them.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Row {
     Key(Arc<KvRow>),
@@ -192,8 +194,10 @@ pub struct Batch {
     /// subscribes to. They replace the rows that it has stored.
     pub snapshot: Option<(ResetCause, Vec<Row>)>,
     pub changes: Vec<Change>,
-    /// The index that a blocking query for the subscribed data would report. It is sent only to a
-    /// client agent's cache (`FeedQuery::is_for_view`), and only if it may have changed.
+    /// The `X-Consul-Index` that a blocking query for the subscribed data would report. Only a
+    /// client agent's cache gets this value (`FeedQuery::is_for_view`), because it answers such
+    /// queries itself. It is `None` if the index cannot have changed since the cache's previous
+    /// request.
     pub topic_index: Option<TopicIndex>,
 }
 
@@ -237,20 +241,23 @@ impl Batch {
     /// server has not reached. Either the server lags or the cluster has lost writes, and only the
     /// leader can tell which.
     ///
-    /// The server signals this through `answer_index`, the blocking-query index that came with the
-    /// batch. It leaves `self.end.index` at the index that the client sent, and sets `answer_index`
-    /// one higher.
+    /// `answer_index` is the blocking-query index that came with the batch. For a normal batch of
+    /// changes, it is at most `self.end.index`, the index from which the client continues. The
+    /// server reports that the client is ahead by setting it higher.
     pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
         self.snapshot.is_none() && answer_index > self.end.index
     }
 
-    /// Decides whether `self`, a reply that was fetched for one subscriber, can be reused for a
-    /// second one. `from` is the position that the first subscriber asked to continue from.
-    /// `reader` is the position that the second subscriber has reached.
+    /// Decides whether `self`, a batch of row changes that was fetched for one subscriber, can also
+    /// be sent to a second subscriber. It can if it continues where the second subscriber has
+    /// stopped, without skipping or repeating a change.
+    ///
+    /// `from` is the position in the stream of changes for which the batch was fetched. `reader` is
+    /// the position that the second subscriber has reached.
     pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
-        // If both subscribers are at the same position, the server would have given them the same
-        // reply. So the second subscriber can use this reply whatever it contains, even a full
-        // snapshot, as long as the reply moves it to a new position.
+        // If this batch was fetched for exactly the position that `reader` has reached, it is what
+        // the server would send to that subscriber too. The exception is a batch that ends where it
+        // began: it would fit again after each delivery, and be sent over and over.
         if from == reader && from != self.end {
             return BatchReuse::Next;
         }
@@ -259,12 +266,9 @@ impl Batch {
         // this index.
         let received_through = reader.whole_index();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
-        // `self` is a batch of changes that was fetched for another subscriber. If it ends at an
-        // index that `reader` has already reached, it holds nothing new for `reader`. Both must
-        // belong to the same cluster, because indexes of different clusters cannot be compared.
-        //
-        // There is no need to compare `epoch` here to detect an election or a restore. The check
-        // further down does that for the next batch that has a higher index.
+        // If this batch ends at an index that the subscriber at `reader` has already reached, it
+        // holds nothing new for that subscriber. Both must belong to the same cluster, because
+        // indexes of different clusters cannot be compared.
         if self.end.index <= received_through && cluster(self.end) == cluster(reader) {
             return BatchReuse::Known;
         }

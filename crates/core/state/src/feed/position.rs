@@ -14,7 +14,8 @@ use crate::ids::Index;
 
 /// The point up to which a subscriber has received row changes, and from which it continues.
 ///
-/// The derived order does not measure progress, because `place: None` sorts first. Use `includes`
+/// Do not use the derived order to compare progress. At the same index, it sorts a subscriber that
+/// has received all changes (`place: None`) before one that has received only some. Use `includes`
 /// to compare a position with a change.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -25,16 +26,19 @@ pub struct Position {
     /// A write may change several rows at one index. This is the sequence number of the last of
     /// those changes that the subscriber has received, or `None` if it has received them all.
     pub place: Option<u32>,
-    /// The cluster from which the subscriber got its data, and the ACL permissions that the
-    /// subscriber had at that time. This field is `None` if the subscriber knows only an index,
-    /// such as the `X-Consul-Index` of an earlier HTTP response.
-    pub scope: Option<Scope>,
-    /// A hash that changes with each election, restore or recovery of the cluster. A client that
-    /// subscribes to changes sends back the value from its last reply. From that value, the server
-    /// can tell whether the cluster has lost writes that the client has already received.
+    /// The cluster from which the client has received its rows so far, and the ACL permissions that
+    /// it had then. If either has changed, the client's rows may be wrong, and the server sends all
+    /// rows again.
     ///
-    /// The value is meaningless if the field `scope` is `None`. It is kept outside of `Scope`,
-    /// because an election alone does not change which rows a client gets.
+    /// This is `None` if the client knows only an index, such as the `X-Consul-Index` of an earlier
+    /// HTTP response.
+    pub scope: Option<Scope>,
+    /// A hash that identifies the epoch in which the client got its last reply. An epoch is the
+    /// part of the log between two elections, restores or recoveries. If the server's log lacks
+    /// this epoch, or ends it before `index`, the cluster has lost writes that the client has
+    /// already received.
+    ///
+    /// The value is meaningless if the field `scope` is `None`.
     pub epoch: u16,
 }
 
@@ -82,12 +86,13 @@ pub struct Scope {
     pub permissions: u64,
 }
 
-/// The form in which a `Position` is sent, saved and shown.
+/// The form in which a `Position`, a subscriber's place in the stream of row changes, is sent,
+/// saved and shown.
 ///
-/// Older versions of Tribune must be able to read this form, and they do not know the field
-/// `Position::epoch`. So that field is stored in 16 bits of the number that they take for the
-/// cluster id. When the epoch changes, as it does in an election, an older version therefore
-/// believes that it has reached a different cluster.
+/// Older versions of Tribune must be able to read this form, so it cannot get a new field for
+/// `Position::epoch`. The epoch is instead stored in 16 of the bits that older versions use for the
+/// cluster id. After an election has changed the epoch, an older server therefore takes the
+/// position for one from another cluster. That is harmless: the server just sends all rows again.
 #[derive(Serialize, DeserializePositional)]
 pub struct EncodedPosition {
     pub index: Index,

@@ -66,8 +66,9 @@ pub(crate) fn answer(
     let waking_index = Index(position.index.0.saturating_add(1));
 
     // The subscriber may ask for changes after an index that this server has not reached. This
-    // server may simply be lagging, so do not make the subscriber discard its data. Instead, end
-    // the subscriber's blocking query with an empty reply. The subscriber can then ask the leader
+    // server may simply be lagging, so do not make the subscriber discard its data. Instead, reply
+    // at once with no changes, but with a blocking-query index above the subscriber's. The
+    // subscriber recognises that combination with `Batch::is_reader_ahead`, and can ask the leader
     // whether the cluster has lost writes.
     let may_be_same_cluster = position
         .scope
@@ -98,9 +99,10 @@ pub(crate) fn answer(
         None => ResetCause::TooOld,
     };
     let (index, batch) = read.snapshot(cause, batch)?;
-    // The subscriber must get this snapshot at once, but its blocking query returns only for an
-    // index above the one that it sent. So report at least `waking_index`, even if the cluster's
-    // own index has gone backwards.
+    // `batch` holds all current rows, which must replace the subscriber's data at once. But a
+    // blocking query returns only for an index above the one that the subscriber sent, and the
+    // current index may be lower, for example if the cluster has lost writes. So report at least
+    // `waking_index`, which is the subscriber's index plus one.
     Some((index.max(waking_index), batch))
 }
 
@@ -128,14 +130,14 @@ fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<Rese
 /// the current index. But if the last log entry is the empty entry that a new Raft leader writes
 /// first, the index before that entry is returned.
 ///
-/// A subscriber sends back both the index and an id for the leadership term, and the server checks
-/// that pair to detect lost writes. A new leader records its id only after its empty entry. A
-/// subscriber at the empty entry would thus hold the new leader's index with the old leader's id,
-/// and the server could wrongly conclude that writes were lost.
+/// The log is divided into epochs, and each election begins a new one. A subscriber sends back its
+/// index together with the epoch in which it got that index. If that epoch ends before the index,
+/// the server concludes that writes were lost. A new leader records its epoch only after its empty
+/// entry. So a subscriber at the empty entry would hold the new leader's index with the old
+/// leader's epoch, which could look like a loss of writes.
 fn settled_index(view: &View) -> Index {
-    // A subscriber must not be told to continue from a new leader's empty log entry, so find out
-    // whether the last entry was empty. `age_clock` reads the timestamp of every entry, and an
-    // empty entry has none. `is_interrupted` returns true after an entry without a timestamp.
+    // Find out whether the last log entry is the empty entry of a new leader. An empty entry has no
+    // timestamp, so it pauses `age_clock`, which `is_interrupted` reports.
     let is_last_empty = view
         .system()
         .age_clock
@@ -160,10 +162,9 @@ fn has_passed_through(view: &View, position: Position) -> bool {
 }
 
 /// Returns a 16-bit hash for each epoch from the index `since` on, newest first. An epoch is the
-/// part of the log between two elections, restores or recoveries.
-///
-/// Older versions of Tribune send 16 bits of the cluster id instead of a hash. For compatibility,
-/// the hash of the cluster's first epoch equals those bits.
+/// part of the log between two elections, restores or recoveries. A subscriber's position contains
+/// one of these hashes, so that a server can check that its own log includes the epoch in which the
+/// subscriber read.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
     let (first_id_bits, ..) = cluster_id.as_fields();
@@ -180,10 +181,10 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     view.copies()
         .epochs_since(since)
         .chain(implied_epoch)
-        // Reduce the 64-bit id of each epoch (a section of the log) to the 16-bit hash that is
-        // stored in a subscriber's position. Older versions of Tribune store 16 bits of the cluster
-        // id there (`first_hash`). To keep their positions valid, the formula maps the cluster's
-        // first epoch to exactly that value.
+        // Reduce the 64-bit id of each epoch to the 16 bits that a subscriber's position has room
+        // for. In positions from older versions of Tribune, which know no epochs, those bits hold a
+        // part of the cluster id (`first_hash`). The formula maps the cluster's first epoch to
+        // exactly that value, so such a position is read as one from the first epoch.
         .map(move |epoch| first_hash ^ xor_of_words(epoch ^ first_epoch))
 }
 
@@ -275,11 +276,14 @@ impl FeedRead<'_> {
         let topics = &self.query.topics;
         let is_for_cache = self.query.is_for_view;
         let journal = self.view.journal();
-        // The subscriber has already received all row changes up to and including this index.
+        // The last index of which the subscriber has received every change. If it has received only
+        // some of the changes at `position.index`, this is the index before.
         let since = position.whole_index();
 
-        // Reaping tombstones changes no row, but can raise the `X-Consul-Index` of a prefix. A
-        // client agent's cache reports that index, so it must learn the new value.
+        // A KV prefix query reports at least the index of the newest tombstone that has been
+        // removed, so that its index never falls. Removing tombstones can thus raise that index
+        // without changing any row. A client agent's cache answers such queries itself, so it must
+        // be told the new index.
         let cache_missed_reaping = is_for_cache && journal.reaped > since;
         if !cache_missed_reaping
             && topics
@@ -382,15 +386,18 @@ impl FeedRead<'_> {
         Some(change)
     }
 
-    /// True if the index that a blocking query for `topic` reports may have changed after `since`,
-    /// even though none of the rows in its result have.
+    /// True if the `X-Consul-Index` of a query for `topic` may have risen after `since`, even
+    /// though none of the query's rows have changed. For example, a query for a missing key reports
+    /// the index of the whole KV table. A client agent's cache answers such queries itself, so it
+    /// must then be sent the new index.
     fn may_index_move_alone(&self, topic: &FeedTopic, since: Index) -> bool {
         let kv = self.view.kv();
         match topic {
             FeedTopic::Key(key) => kv.index > since && kv.get(key).is_none(),
             FeedTopic::Prefix(prefix) => {
-                // A query for the empty prefix, or for a prefix without keys, may report the index
-                // of the whole KV table. A write to any other key can then raise its index.
+                // As in Consul, a query for the empty prefix, or for a prefix without keys, may
+                // report the index of the whole KV table. A write to any key can then raise the
+                // index that the query reports.
                 let may_have_table_index = prefix.is_empty() || kv.under(prefix).next().is_none();
                 let has_table_moved = may_have_table_index && kv.index > since;
                 self.view.journal().reaped > since || has_table_moved

@@ -40,7 +40,8 @@ impl TopicRows {
         }
     }
 
-    /// Stores `row`, and returns the row that it replaces, whose size is still counted in `bytes`.
+    /// Stores `row`, and returns the row that it replaces. The caller must subtract the size of the
+    /// replaced row from `self.bytes`.
     fn put(&mut self, row: Row) -> Option<Row> {
         self.bytes += row.bytes();
         self.rows.insert(sort_key(&row), row)

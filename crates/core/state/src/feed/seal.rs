@@ -14,8 +14,9 @@ use crate::view::View;
 pub struct Seal {
     /// The name of the service, in lower case.
     pub service: ServiceName,
-    /// The blocking-query index of the list of instances of `service`, at the moment when the
-    /// server hashed that list into `digest`.
+    /// The blocking-query index of the list of instances that this seal describes. A seal is a
+    /// server's statement of which instances a service has, and lets an agent verify a list that it
+    /// gets from another agent.
     pub index: Index,
     /// A time at which the instances of `service` were known to be exactly those hashed in
     /// `digest`. It is in milliseconds since 1970, and is set by the server that created this
@@ -26,9 +27,11 @@ pub struct Seal {
 }
 
 impl Seal {
-    /// Records a digest of a service's current instances, against which a copy of the list can
-    /// later be verified. Returns `None` if the instances have too many checks to fit into a query
-    /// result.
+    /// Creates a seal: a hash of a service's current instances, with which an agent can verify a
+    /// list of instances that it gets from another agent.
+    ///
+    /// The instances are read with an ordinary catalog query. Returns `None` if that query exceeds
+    /// the limit on its work, which happens if the instances have very many checks.
     pub fn of(view: &View, service: &ServiceName, at_ms: u64) -> Option<Seal> {
         let answer = view.answer(
             &FeedTopic::Service(service.clone()).query(),

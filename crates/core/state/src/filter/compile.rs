@@ -52,7 +52,8 @@ impl Program {
     }
 }
 
-/// Returns true if the steps lead to exactly the field at `path`.
+/// Returns true if a comparison in a filter tests exactly the field at `path`, such as `["Node"]`.
+/// `steps` is the compiled path from a row to the value that the comparison tests.
 fn selects_field(steps: &[Step], path: &[&str]) -> bool {
     if steps.len() != path.len() {
         return false;

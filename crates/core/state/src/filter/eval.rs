@@ -21,8 +21,9 @@ use crate::shared_strings::OTHER_FIELDS;
 /// Returns true if a row passes the compiled filter `program`.
 ///
 /// `row` is a callback that supplies the row for each comparison. Its argument is the number of
-/// segments in the compared field's path: 1 for `Meta`, and 2 for `Meta.env`. Most callers ignore
-/// the argument.
+/// segments in the compared field's path: 1 for `value`, and 2 for `value.name`. Only ACL binding
+/// rules use the argument. For them, a missing claim must be absent in `"name" in value`, but must
+/// read as an empty string in `value.name`, so they supply two versions of the row.
 pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
     program: &Program,
     row: &impl Fn(usize) -> &'a R,
@@ -272,8 +273,7 @@ impl<'a> Serializer for ValueTest<'a> {
 
     fn serialize_none(self) -> Result<bool, EarlyAnswer> {
         // The field that the filter selects is `None`, so treat it like a key that is missing from
-        // a map. A field that serde omits through `skip_serializing_if` never gets here. The method
-        // `skip_field` handles such a field, and treats it as an empty value.
+        // a map.
         Ok(self.result_if_not_found())
     }
 
@@ -340,8 +340,9 @@ impl<'a> Serializer for ValueTest<'a> {
     );
 }
 
-/// The state of one comparison of a filter while serde visits the elements of a list, map or
-/// struct.
+/// The state of one comparison of a filter while it searches a list, map or struct. A filter finds
+/// a row's fields by running the row's `Serialize` implementation, which passes the elements to
+/// this type one by one.
 struct Container<'a> {
     test: ValueTest<'a>,
     /// True if the map key that was visited last is the one that the selector asks for.

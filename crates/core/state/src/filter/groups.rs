@@ -33,8 +33,11 @@ pub struct Groups<'a> {
 }
 
 impl<'a> Groups<'a> {
-    /// Compiles `expression`. If it has at most `BATCH_GROUPS` capture groups, it is matched
-    /// against `text` immediately. Otherwise, matching waits until a group is requested.
+    /// Compiles `expression`, in order to extract its capture groups from `text`.
+    ///
+    /// The memory that a match needs grows with the number of groups, so one run extracts at most
+    /// `BATCH_GROUPS` of them. If one run is enough for all groups, it happens here. Otherwise,
+    /// `get` runs the expression later for just the groups that are requested.
     ///
     /// # Errors
     /// Fails if the expression is invalid, or too large when compiled.
@@ -72,9 +75,9 @@ impl<'a> Groups<'a> {
     /// # Errors
     /// Fails if the expression is too large when compiled, which does not depend on the string.
     pub fn get(&mut self, number: usize) -> Result<&'a str, FilterError> {
-        // The capture groups of the regular expression are extracted in batches. Batch 0 has groups
-        // 1 to `BATCH_GROUPS`, batch 1 has the next `BATCH_GROUPS` groups, and so on. Group 0, the
-        // whole match, is stored at the start of every batch, and is read from batch 0.
+        // To limit memory use, each run of the regular expression extracts only one batch of
+        // capture groups. Batch 0 has groups 1 to `BATCH_GROUPS`, batch 1 has the next
+        // `BATCH_GROUPS` groups, and so on. Group 0, the whole match, is read from batch 0.
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let groups_before_batch = batch * BATCH_GROUPS;
         // A regular expression with many capture groups is run on demand, once for each batch of
@@ -83,9 +86,11 @@ impl<'a> Groups<'a> {
         // `Groups::new` has already extracted them all, in which case `self.openings` is empty.
         let is_lazy_batch = groups_before_batch < self.openings.len();
         if is_lazy_batch && !self.batches.contains_key(&batch) {
-            // Allow three times the size limit that `new` has checked. `source_for` makes most
-            // groups non-capturing, and an alternation (`a|b`) without captures is compiled in a
-            // different form, which may be larger.
+            // To save memory during the match, `source_for` rewrites the expression so that only
+            // the groups of this batch capture. The rewritten expression can compile to a larger
+            // program, because an alternation (`a|b`) without captures is compiled differently. The
+            // original has already passed the size limit, so allow a generous margin here rather
+            // than reject it.
             let regex = compile(&self.source_for(batch), 3 * FILTER_REGEX_BYTES_MAX);
             let regex = regex.map_err(|error| to_filter_error(&self.source, &error))?;
             self.batches.insert(batch, captures(&regex, self.text));
@@ -97,8 +102,9 @@ impl<'a> Groups<'a> {
         Ok(found.copied().unwrap_or_default())
     }
 
-    /// Rewrites the regular expression so that at most `BATCH_GROUPS` groups remain capturing,
-    /// starting at position `batch * BATCH_GROUPS`. All other groups become `(?:...)`.
+    /// Rewrites the regular expression so that only `BATCH_GROUPS` of its groups capture, starting
+    /// at position `batch * BATCH_GROUPS`. All other groups become `(?:...)`. This limits the
+    /// memory of a match, which grows with the number of capturing groups.
     fn source_for(&self, batch: usize) -> String {
         let mut source = String::new();
         let mut copied_until = 0;

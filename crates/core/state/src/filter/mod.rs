@@ -61,8 +61,11 @@ impl Filter {
         })))
     }
 
-    /// Returns the path of each field that the filter tests. For the top-level maps named in
-    /// `maps`, the test `key in map` counts as the path `map.key`.
+    /// Returns the path of each field that the filter tests.
+    ///
+    /// `maps` names the top-level fields that are maps. For a map, the test `key in map` is about
+    /// one entry, so it is reported as the path `map.key`. For a list or a string, `in` tests the
+    /// field's contents, so only the field itself is reported.
     pub fn selectors(&self, maps: &[&str]) -> Vec<Vec<String>> {
         // The text has been parsed successfully before, in `Filter::new`.
         let Ok(root) = parse::parse(&self.0.text) else {

@@ -18,7 +18,7 @@ pub struct Model {
     /// A unique name for this kind of row. It distinguishes filters that have the same text but
     /// apply to different kinds of rows.
     pub name: &'static str,
-    /// The fields of the API type.
+    /// The names and types of the fields that the HTTP API shows for this kind of row.
     pub schema: LazyLock<Schema>,
     /// Maps a top-level field of the API type to its path in the serialised row.
     pub(super) path: fn(&'static str) -> Vec<&'static str>,
@@ -40,7 +40,8 @@ pub static INSTANCE: Model = Model::new::<CheckServiceNode>("instance", same_pat
 /// runs on the same nested rows as for [`INSTANCE`], so each flat field is mapped to its nested
 /// path.
 pub static SERVICE_NODE: Model = Model::new::<ServiceNode>("service node", service_node_path);
-/// The model of a node with its services and checks, for `internal/ui/nodes`.
+/// The fields that a filter can use on a node with its services and checks, for
+/// `internal/ui/nodes`.
 pub static NODE_INFO: Model = Model::new::<internal::NodeInfo>("node info", node_info_path);
 /// The model of a member of the gossip pool, for `agent/members`.
 pub static MEMBER: Model = Model::new::<Member>("member", same_path);
@@ -115,7 +116,8 @@ impl Model {
     pub fn field(&self, object: &str, name: &str) -> Option<(&'static str, &Field)> {
         let mut fields = self.schema.fields(object).iter();
         let field = fields.find(|field| field.names.first() == Some(&name))?;
-        // The field's own copy of the name is static, unlike `name`.
+        // Return the schema's copy of the name rather than `name`. It is `'static`, so a compiled
+        // filter can keep it without allocating.
         let field_name = field.names.first()?;
         if NOT_SELECTED.contains(field_name) {
             return None;

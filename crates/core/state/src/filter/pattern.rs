@@ -141,8 +141,9 @@ pub(super) fn depth_max() -> u32 {
     u32::try_from(FILTER_DEPTH_MAX).unwrap_or(u32::MAX)
 }
 
-/// Checks the number of character classes in a client's expression, and translates the expression
-/// to the source that the regex compiler gets.
+/// Translates a client's regular expression to the source that the regex compiler gets. Fails if
+/// the expression has more than `CLASSES_MAX` character classes, because parsing them would take
+/// too much memory.
 pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
     if count_classes(text) > CLASSES_MAX {
         return Err(FilterError::Limit {
@@ -236,7 +237,8 @@ fn count_elements(parsed: &Hir, class_weight: fn(&Class) -> u64) -> u64 {
         HirKind::Literal(literal) => u64::try_from(literal.0.len()).unwrap_or(u64::MAX),
         HirKind::Capture(capture) => elements(&capture.sub),
         HirKind::Repetition(repeated) => {
-            // A repetition without an upper bound, such as `a{3,}`, counts with its lower bound.
+            // Find out how many copies of the repeated expression the compiled regex contains: 5
+            // for `a{3,5}`, and 3 for `a{3,}`, which has no upper bound.
             let bound = repeated.max.unwrap_or(repeated.min);
             // Count the repeated expression at least once. For `a*`, `bound` is 0 because `a` may
             // occur zero times, but the compiled regex still contains one copy of `a`.

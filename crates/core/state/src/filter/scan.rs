@@ -14,7 +14,8 @@ pub(super) struct Scanner<'a> {
     at: usize,
     /// The highest byte offset at which a terminal has failed to match.
     farthest: usize,
-    /// The terminals expected at `farthest`. Each is listed once, so the grammar limits the length.
+    /// The tokens that the grammar would have accepted at the byte offset `farthest`, without
+    /// duplicates. A syntax error lists them after "expected:".
     expected: Vec<ExpectedPart>,
     errors: Vec<String>,
 }

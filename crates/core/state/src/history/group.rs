@@ -109,20 +109,22 @@ impl Group {
         self.created.order_by_index();
     }
 
-    /// Returns the time, the index and the key of the oldest KV change that `self` holds.
+    /// Returns the time, the index and the key of the oldest recorded change among the KV keys in
+    /// this group.
     ///
-    /// Changes are ordered by this tuple. Once `order_by_index` has been called, the time in the
-    /// tuple is always reported as 0, so that the change with the lowest index counts as the
-    /// oldest.
+    /// Callers compare these tuples to decide which change to drop first. Once all servers support
+    /// it, changes are ordered by index alone, so that a wrong clock has no effect. The time in the
+    /// tuple is then always 0.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
         changed.into_iter().chain(created).min()
     }
 
-    /// Looks at the oldest of the KV changes that are recorded under this key prefix. If that
-    /// change created a key that has not been written since, returns the key's row. Returns `None`
-    /// otherwise.
+    /// Returns a key's row if the oldest change in this group is stored in that row, and `None` if
+    /// it is stored in a list of changes. To save memory, a key that was written only once keeps
+    /// the record of that write in its own row. A caller that drops the oldest change must handle
+    /// the two forms differently.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
         if Some(age) == self.oldest() {
@@ -136,10 +138,10 @@ impl Group {
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
         self.bytes += new.bytes();
         match old {
-            // `new` replaces `old` as the key's list of changes, so `old` must leave the set
-            // `self.changed` and the byte count. The set compares lists by `age()`, which comes
-            // from a list's oldest change. If both lists have the same age, inserting `new` below
-            // overwrites `old`, and only the byte count needs correcting here.
+            // `self.changed` holds each key's list of changes, sorted by the age of the list's
+            // oldest change, so that the history can drop the oldest first. `old` must leave that
+            // set and the byte count. If `new` has the same age, the insertion below replaces `old`
+            // in the set, and only the byte count needs correcting.
             Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}
@@ -152,7 +154,8 @@ impl Group {
         self.changed.remove(&list);
     }
 
-    /// The rows of the keys that were written only once.
+    /// Returns the rows of the keys whose whole history is their creation. To save memory, such a
+    /// key has no list of changes, and its row stores the time and author of the creation.
     pub fn created(&self) -> impl Iterator<Item = &Arc<KvRow>> {
         self.created.iter()
     }
@@ -197,7 +200,9 @@ pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
     }
 }
 
-/// Returns the change that created a key, or `None` if its row does not record its creation.
+/// Builds the change that created a key, from the time and author stored in the key's row. Only a
+/// key that has not been written since its creation can have that information in its row. Returns
+/// `None` for a row without it.
 pub(super) fn first_change(row: &KvRow) -> Option<Change> {
     row.creation.0.get().map(|creation| Change {
         index: row.modify_index,
@@ -206,8 +211,8 @@ pub(super) fn first_change(row: &KvRow) -> Option<Change> {
         wall_ms: creation.wall_ms,
         by: creation.by.clone(),
         before: PreviousState::Absent,
-        // This flag marks a change that came within a second of the key's previous change. No
-        // previous change is known here.
+        // `is_quick` marks a change that closely follows the key's previous change, so that bursts
+        // of changes can be thinned out. No previous change is known here.
         is_quick: false,
     })
 }

@@ -35,7 +35,8 @@ impl<T: HasAge> OldestFirst<T> {
     }
 
     /// Switches this set from sorting keys by the date of their oldest recorded change to sorting
-    /// them by the index of that change.
+    /// them by the index of that change. A wrong clock then cannot affect which changes the history
+    /// drops first. This is called once all servers support the order by index (`LEVEL_EXPIRY`).
     pub fn order_by_index(&mut self) {
         let OldestFirst::ByDate(by_date) = self else {
             return;

@@ -18,11 +18,15 @@ use crate::ids::{Index, Key};
 use crate::kv::KvRow;
 use crate::store::Tables;
 
-/// Says which keys the caller may read. Other keys affect neither an answer nor its error.
+/// A function that says whether the client's ACL token may read a key. History queries skip the
+/// keys that it may not read. They do not even fail because of a gap in such a key's history, since
+/// the error would reveal the key.
 pub(super) type Visible<'a> = &'a dyn Fn(&[u8]) -> bool;
 
-/// Returns the rows of `target` as they were at `index`. A key whose history is off is included
-/// only if it has not changed since then.
+/// Returns the KV rows of `target`, a key or a prefix, as they were at `index`.
+///
+/// Operators can configure a prefix to keep no old values. A key under such a prefix is included
+/// only if it has not changed since `index`, because its earlier value is otherwise unknown.
 pub(super) fn rows_at(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -85,7 +89,8 @@ pub(super) fn diff(
     Ok(differences)
 }
 
-/// Returns the newest recorded change among the visible keys of `target`.
+/// Returns the newest recorded change to `target`, which is one key or all keys under a prefix.
+/// Keys that the client may not read, according to `is_visible`, are ignored.
 pub(super) fn last_change(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -164,10 +169,11 @@ fn changed_after<'a>(
                 });
             }
             _ if may_have_dropped_change => return Err(too_old()),
-            // The overwritten row was written after `index`, yet the history, which is complete
-            // here, shows no change for that write. So the write must have left the key's value and
-            // flags as they were, as acquiring a lock can. The row therefore still has the value
-            // that the key had at `index`.
+            // `row` is what the key held before `next`, its first recorded change after `index`.
+            // The row was itself written after `index`, yet the arms above have ruled out a dropped
+            // change. So that write was not recorded because it left the key's value and flags
+            // alone, as acquiring a lock can. The row therefore still has the value that the key
+            // had at `index`.
             PreviousState::Row(row) => Some(row.clone()),
             PreviousState::Absent => None,
             PreviousState::Purged => {
@@ -179,9 +185,10 @@ fn changed_after<'a>(
         changed.insert(key_history.key, row);
     }
 
-    // When the query is for a single key, there are two ways to know the key's value at `index`.
-    // Either the loop above has found recorded changes of the key, or the key's current row has not
-    // been modified after `index`.
+    // If the history is incomplete at `index`, the check below fails the query, because deleted
+    // keys could be missing from the result. A query for a single key can succeed anyway, if that
+    // key's value at `index` is certain. It is certain if the loop above has found the key's
+    // history, or if the key's current row has not been modified after `index`.
     let is_single_key_known = has_found_history
         || kv
             .get(&target.key)

@@ -80,8 +80,9 @@ pub enum HistoryBody {
 pub struct Version {
     pub key: Key,
     pub index: Index,
-    /// The time of the change, in milliseconds since 1970, and its author. It is `None` if only the
-    /// value is known.
+    /// The time of the change, in milliseconds since 1970, and its author. This is `None` if the
+    /// history has no record of the write that stored this version, for example because it has
+    /// dropped that record as too old.
     pub made: Option<(u64, Arc<Authorship>)>,
     /// The key's value in this version. It is `Purged` if the value is unavailable, either because
     /// it was erased on request or because the history has dropped it.

@@ -34,7 +34,8 @@ impl KeyOrPrefix {
         }
     }
 
-    /// True if `key` is this key, or begins with this prefix.
+    /// If `self` is a prefix, returns true if `key` begins with it. If `self` is a single key,
+    /// returns true if `key` equals it.
     pub fn has(&self, key: &[u8]) -> bool {
         if self.is_prefix {
             key.starts_with(&self.key.0)
@@ -49,7 +50,8 @@ impl KeyOrPrefix {
         self.has(&prefix.0) || self.key.0.starts_with(&prefix.0)
     }
 
-    /// Returns the permission that is needed for this access to all keys of the target.
+    /// Returns the ACL permission needed for `access` to this key or, if `self` is a prefix, to all
+    /// keys under it.
     pub fn need(&self, access: Access) -> Need<'_> {
         let need = Resource::Key.need(access, &self.key);
         if self.is_prefix {
@@ -70,14 +72,16 @@ impl KeyOrPrefix {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Change {
     pub index: Index,
-    /// The index of the key's previous change, or 0 if that is unknown. The history may have
-    /// dropped that change.
+    /// The index of the key's previous change, or 0 if that is unknown. The index stays here even
+    /// after the history has dropped that change, which shows that a change is missing.
     pub previous: Index,
     pub wall_ms: u64,
     /// Who made the change, and why.
     pub by: Arc<Authorship>,
     pub before: PreviousState,
-    /// True if this change came within a second of the key's previous change.
+    /// True if this change came within a second of the key's previous change. The history keeps
+    /// only the last few changes of such a burst, so that a runaway script does not push out the
+    /// key's older values.
     pub is_quick: bool,
 }
 

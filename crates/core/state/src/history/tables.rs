@@ -27,7 +27,8 @@ pub(super) const RULES_MAX: usize = 64;
 /// The most past changes that can be configured to be kept for one key. It is limited because each
 /// write of a key copies the list of its recorded changes.
 pub(super) const CHANGES_MAX: u32 = 1000;
-/// A change is *quick* if it follows the key's previous change by less than this time.
+/// Changes to one key that are less than this far apart count as a burst, of which the history
+/// keeps only a few.
 const QUICK_MS: u64 = 1000;
 /// If a key keeps changing at intervals below `QUICK_MS`, the history keeps only the first change
 /// of that burst and this many of the newest.
@@ -61,18 +62,20 @@ pub(crate) struct HistoryTables {
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// A Raft index that lets scans of the history skip a lookup for recently written keys.
+    /// An index that lets scans of the history skip a lookup for recently written keys.
     ///
-    /// A key that was written only once stores its history (the time and author of the write) in
-    /// its own `KvRow`. That data cannot be erased from the row, even when it expires or is
-    /// superseded. So a scan must normally look the row up in `groups` to learn whether the data is
-    /// still part of the history. For rows written after this index, it always is.
+    /// A key that was written only once stores the time and author of that write in its own
+    /// `KvRow`. Rows are shared with readers, so that data cannot be erased when the history drops
+    /// it. A scan must therefore look up whether the history still lists the row, with
+    /// `has_live_note`. For rows written after this index, the history always does, and the lookup
+    /// can be skipped.
     ///
     /// Whenever the history drops or replaces this data for a row that is still in the KV table,
     /// this index must be raised to at least the row's modify index.
     notes_dropped_through: Index,
-    /// True if old changes are dropped in the order of their log indexes, and false if in the order
-    /// of their wall-clock times. It becomes true once all servers support that (`LEVEL_EXPIRY`).
+    /// When the history exceeds its limits, it drops the oldest recorded KV changes first. This is
+    /// true if "oldest" is decided by log index, which a wrong clock cannot disturb. It is false,
+    /// and wall-clock time decides, until all servers support the order by index (`LEVEL_EXPIRY`).
     is_ordered_by_index: bool,
 }
 
@@ -102,8 +105,9 @@ impl HistoryTables {
         new
     }
 
-    /// Changes which old KV changes are dropped first when a retention limit is exceeded. After
-    /// this call, the lowest log index goes first, rather than the earliest wall-clock time.
+    /// Makes the history decide by log index, instead of by wall-clock time, which KV changes are
+    /// the oldest and are dropped first. A wrong clock then cannot affect that choice. This is
+    /// called once all servers support the order by index (`LEVEL_EXPIRY`).
     pub fn order_by_index(&mut self) {
         if !self.is_ordered_by_index {
             self.is_ordered_by_index = true;
@@ -118,8 +122,11 @@ impl HistoryTables {
     }
 
     /// Records the KV changes of one Raft log entry, and drops older changes that exceed the
-    /// retention limits. The age of a change is looked up in `ages` if that is given, and is
-    /// otherwise computed from the change's wall-clock time.
+    /// retention limits.
+    ///
+    /// `ages` tells how long the cluster has run since each change, which a wrong clock cannot
+    /// distort. It is `None` until all servers support that measurement, and ages are then computed
+    /// from wall-clock times.
     pub fn record(
         &mut self,
         kv: &KvTables,
@@ -137,9 +144,9 @@ impl HistoryTables {
                 continue;
             };
             // If the key had been written only once, the time and author of that write are stored
-            // in its old row, `before`. That row has just been replaced or deleted, so move the
-            // data into a separate list of changes. This is needed even if the key's value has
-            // stayed the same.
+            // in its old row, `before`. Move them into a separate list of changes, or they would be
+            // lost with that row. Every write replaces the row, so this is needed even if the key's
+            // value has stayed the same.
             if let Some(row) = before {
                 self.convert_to_list(row);
             }
@@ -156,7 +163,9 @@ impl HistoryTables {
             if last.is_some_and(|last| last.index == index) {
                 continue;
             }
-            // Index 0 means that no earlier change is known.
+            // Each change stores the index of the key's previous change, so that a query can tell
+            // when a change in between has been dropped. The index is 0 if no previous change is
+            // known.
             let previous = last.map(|last| last.index).unwrap_or_default();
             let is_quick =
                 last.is_some_and(|last| pause_ms(last.wall_ms, wall_ms, has_age_clock) < QUICK_MS);
@@ -240,9 +249,9 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
-        // If the change to drop created a key that has not been written since, it is stored in the
-        // key's own row instead of in a list of changes. `oldest_created` returns the row in that
-        // case.
+        // The group's oldest change is stored in one of two places. If it is the creation of a key
+        // that has not been written since, it is in the key's own row, which `oldest_created`
+        // returns. Otherwise, it is the first element of the key's list of changes.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             self.notes_dropped_through = self.notes_dropped_through.max(index);
@@ -252,9 +261,9 @@ impl HistoryTables {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
             self.put(list);
-            // The key's newest change is still in the history, so return without raising
-            // `group.rule.floor`. That field is the index up to which whole keys may be missing
-            // from the history, and it rises only when a key's last recorded change is removed.
+            // Only the oldest of this key's changes was dropped, so the key still appears in the
+            // history. Return without raising `floor`, which tells queries that keys last changed
+            // up to that index may be missing from the history altogether.
             return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
@@ -285,11 +294,10 @@ impl HistoryTables {
                 return;
             }
         }
-        // We are about to store `changes` as the history of `key`. The key's KV row may also hold
-        // history of its own: the time and author of the key's creation. That data is superseded by
-        // `changes`, but cannot be erased from the row. So raise `notes_dropped_through` to cover
-        // the row. Scans of the history then check whether the row's data is still valid, instead
-        // of trusting it.
+        // The key's row may hold the time and author of the key's creation. The list `changes`
+        // supersedes that data, but the row is shared with readers, so the data cannot be erased.
+        // Scans of the history trust such data in any row that is newer than the index
+        // `notes_dropped_through`. So raise that index, to make them check this row first.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             self.convert_to_list(row);
@@ -332,7 +340,7 @@ impl HistoryTables {
 
     /// Prepares a key's history for recording a second change. A key that was written only once has
     /// no list of changes, because `row` itself stores who created it and when. This builds the
-    /// list from that data. It does nothing for other keys.
+    /// list from that data. It does nothing if the key's history is not stored in `row`.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
         if self.has_live_note(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
@@ -344,9 +352,10 @@ impl HistoryTables {
 
     /// Returns true if the key's history should be read from `row` itself.
     ///
-    /// A key that was written only once stores the time and author of that write in its row. The
-    /// data stays in the row even after the history has discarded it as too old, or has moved it to
-    /// a separate list of changes. In those two cases, this returns false.
+    /// A key that was written only once stores the time and author of that write in its row. That
+    /// data can never be erased from the row, so its presence is not enough. This returns false if
+    /// the history has since dropped that write as too old, or has stored the key's history
+    /// elsewhere.
     fn has_live_note(&self, row: &Arc<KvRow>) -> bool {
         has_creation_note(row)
             && self
@@ -366,7 +375,8 @@ impl HistoryTables {
         }
     }
 
-    /// Returns the histories of the keys of `target`, sorted by key.
+    /// Returns the history of each key that matches `target`, sorted by key. `target` is either one
+    /// key or a prefix.
     pub(super) fn of<'a>(
         &'a self,
         kv: &'a KvTables,
@@ -425,7 +435,8 @@ impl HistoryTables {
         self.has_begun() && self.rule_of(key).limits.changes == 0
     }
 
-    /// Returns the key prefixes that are configured to record no changes.
+    /// Returns the key prefixes for which an operator has turned the history off, so that no old
+    /// values of their keys are kept.
     pub fn prefixes_off(&self) -> impl Iterator<Item = &Key> {
         self.groups
             .iter()
@@ -607,8 +618,11 @@ impl HistoryTables {
         }
     }
 
-    /// Records that a restore at `to` has undone everything after `from`. If there are too many
-    /// such records, the two oldest are merged.
+    /// Records that a backup taken at the index `from` was restored at the index `to`. The history
+    /// cannot tell what the keys held between those two indexes.
+    ///
+    /// If there are too many such ranges, the two oldest are replaced by one that covers both. That
+    /// can only make more indexes count as unknown, so no query gets a wrong answer.
     pub fn add_restore(&mut self, from: Index, to: Index) {
         let restores = Arc::make_mut(&mut self.restores);
         restores.push((from, to));
@@ -686,16 +700,20 @@ impl HistoryTables {
         sections.into_iter().flatten()
     }
 
-    /// Adds a row from a snapshot or a backup, once all keys have been loaded into `kv`. Returns
-    /// false if the row is out of order or exceeds a limit.
+    /// Loads one record of the KV history from a snapshot or a backup. The current keys must
+    /// already have been loaded into `kv`.
+    ///
+    /// The retention rules must come first, sorted by prefix, and each key's changes must be sorted
+    /// by index. Returns false if the record breaks that order or exceeds a limit.
     pub fn load(&mut self, kv: &KvTables, row: HistoryRow) -> bool {
         match row {
             HistoryRow::Rule(rule) => {
                 let is_next = self.groups.last().map_or(rule.prefix.is_empty(), |last| {
                     last.rule.prefix < rule.prefix && self.groups.len() < RULES_MAX
                 });
-                // A snapshot must list all retention limits before the first recorded change of a
-                // key.
+                // Each loaded change is counted against the retention rule that covers its key. A
+                // rule that arrived later would miss those changes, so refuse a rule once any
+                // change has been loaded.
                 let has_changes = self.bytes() > 0;
                 if !is_next || has_changes || rule.limits.changes > CHANGES_MAX {
                     return false;
@@ -738,11 +756,12 @@ impl HistoryTables {
     }
 }
 
-/// Returns the time between two changes of a key.
+/// Returns the time between two changes of a key, which decides whether they count as a burst.
 ///
-/// If the clock was set back, `last_ms` lies in the future. Older versions of Tribune return 0 in
-/// that case. All servers must compute the same state, so the absolute difference is used only once
-/// they all support it, which `has_age_clock` indicates.
+/// If the clock was set back, `last_ms` lies in the future. Older versions of Tribune return 0
+/// then, so that every such change looks like part of a burst. Taking the absolute difference
+/// avoids that. All servers must compute the same state, so it is used only once they all support
+/// it, which `has_age_clock` indicates.
 fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
     if has_age_clock {
         now_ms.abs_diff(last_ms)
@@ -753,8 +772,9 @@ fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
 
 /// Trims a key's history, after a change was appended, to its newest `changes_max` changes.
 ///
-/// Before that, it thins out a burst of changes that came less than `QUICK_MS` apart. Only the
-/// first change of the burst and the newest `QUICK_KEPT` are kept.
+/// A runaway script must not push all older values out of the history. So of a burst of changes
+/// less than `QUICK_MS` apart, only the newest `QUICK_KEPT` and the first are kept. The first one
+/// matters because it holds the key's value from before the burst.
 fn trim_changes(changes: &mut Changes, changes_max: usize) {
     let quick_count = changes
         .iter()
@@ -771,8 +791,9 @@ fn keep_newest(changes: &mut Changes, changes_max: usize) {
     changes.drain(..changes.len().saturating_sub(changes_max));
 }
 
-/// True if `row` stores the time and the author of its key's creation, whether or not the history
-/// has dropped that change.
+/// True if `row` stores the time and the author of its key's creation. That data is never erased
+/// from a row, so it may be there even though the history has dropped it as too old.
+/// `has_live_note` checks for that case too.
 fn has_creation_note(row: &KvRow) -> bool {
     row.creation.0.get().is_some()
 }

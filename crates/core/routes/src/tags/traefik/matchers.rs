@@ -46,7 +46,8 @@ pub(super) struct Translator<'a> {
 
 /// Why a matcher cannot be translated into a condition.
 enum Failure {
-    /// The matcher is wrong, and Traefik would refuse the rule too.
+    /// The matcher is not valid in Traefik's rule language, so neither Traefik nor Tribune accepts
+    /// the rule that contains it.
     Invalid(Problem),
     /// The matcher may be valid in Traefik, but Tribune cannot evaluate it.
     Untestable(Problem),

@@ -26,7 +26,9 @@ pub(super) fn read(
 ) -> Middleware {
     let prefix = tag_prefix(&options);
     let mut kinds = options.into_named().into_iter();
-    // The tags of one middleware must all have the same kind.
+    // In a tag's key, the word after the middleware's name says what the middleware does, as
+    // `basicauth` does in `middlewares.NAME.basicauth.users`. This word is the middleware's kind,
+    // and it must be the same in all tags of one middleware.
     let (Some((kind, options)), None) = (kinds.next(), kinds.next()) else {
         let problem = invalid(&prefix, "give each kind of middleware a name of its own");
         return Middleware {
@@ -36,11 +38,14 @@ pub(super) fn read(
     };
     let kind = kind.to_ascii_lowercase();
     let outcome = read_parts(reader, protocol, name, &kind, options);
-    // Several services can define a middleware with the same name. If one definition is invalid,
-    // the routing table may use another instead, but only if both have the same `kind`, such as
-    // `basicauth`. Setting the field `kind` to `None` prevents that. This is needed for a `chain`,
-    // and for a middleware with an unsupported option, because another one of the same kind might
-    // do something quite different.
+    // Several services can define a middleware with the same name. To keep a typo in one definition
+    // from breaking routes, the routing table uses a valid definition in place of the invalid one.
+    // It does so only if both have the same `kind`, such as `basicauth`, so that a login is never
+    // replaced by something that lets everybody in.
+    //
+    // The kind does not tell what a middleware is meant to do if it is a `chain` of other
+    // middlewares, or if it has an option that Tribune does not support. In those two cases, set
+    // `kind` to `None`, so that the middleware is never replaced.
     let may_exceed_its_kind = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
     Middleware {
         parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),

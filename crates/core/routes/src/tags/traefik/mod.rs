@@ -111,7 +111,9 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     }
 }
 
-/// Deals with the tags that remain in `options` after all known sections have been taken out.
+/// Reports the tags that Tribune does not know, which are those left in `options` after all known
+/// tags have been read. Most only cause a warning, but a misspelled `middlewares` tag makes the
+/// routers that it may refer to answer 503.
 fn handle_unknown_tags(
     reader: &Reader<'_>,
     options: &mut Options<'_>,
@@ -128,8 +130,8 @@ fn handle_unknown_tags(
     http.strays.extend(strays);
     for (name, problem) in options.take_unknown("rule") {
         // A `rule` tag in a misspelled section creates no route, so warn that the route is missing.
-        // The exception is Traefik 1's `frontend.rule`: next to a router in the newer syntax, it is
-        // only a harmless leftover.
+        // The tag `frontend.rule` gets a milder warning, because it is Traefik 1's syntax and is
+        // usually a leftover rather than a typo.
         let is_leftover = name.eq_ignore_ascii_case("frontend");
         let effect = if is_leftover {
             Effect::Served
@@ -286,8 +288,12 @@ impl<'a> Section<'a> {
     }
 }
 
-/// True if a misspelled tag that contains the name `stray_name` may have been meant for `router`.
-/// If that name belongs to none of the routers, the tag may have been meant for any of them.
+/// Decides whether a misspelled `middlewares` tag may have been meant to protect `router`, which
+/// must then answer 503 rather than run unprotected.
+///
+/// `stray_name` is the router name in the misspelled tag, such as `web` in
+/// `traefik.http.ruoters.web.middlewares`. If no router has that name, the tag may have been meant
+/// for any of them.
 fn may_concern(stray_name: &str, router: &str, all_routers: &[String]) -> bool {
     stray_name.eq_ignore_ascii_case(router)
         || !all_routers

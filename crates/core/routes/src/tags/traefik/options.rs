@@ -195,8 +195,8 @@ impl<'a> Options<'a> {
         self.invalid(key, &format!("set it to {what}"))
     }
 
-    /// Builds the problem for a missing or invalid option. If an unread tag looks like a
-    /// misspelling of the option, the problem mentions that tag.
+    /// Builds the error for the option `key`, which is missing or invalid. If the option is missing
+    /// and another tag in this set has a similar key, the error suggests that this tag is a typo.
     pub fn invalid(&self, key: &str, reason: &str) -> Problem {
         let option = self.name(key);
         match self.entries.iter().find(|entry| resembles(entry.key, key)) {
@@ -210,7 +210,8 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Reads a boolean option. Unlike for other options, an empty value is an error.
+    /// Reads a boolean option, and returns `None` if there is no tag for it. A tag with an empty
+    /// value is an error, because it says neither true nor false.
     pub fn optional_flag(&mut self, key: &str) -> Result<Option<bool>, Problem> {
         let is_present = self
             .entries

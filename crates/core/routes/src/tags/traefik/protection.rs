@@ -97,8 +97,9 @@ pub(super) fn forward_auth(
     if !has_scheme || !url.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(options.expected("address", "a URL that starts with http:// or https://"));
     }
-    // `trustForwardHeader` is accepted but ignored. Even in Traefik, the entry point removes the
-    // `X-Forwarded-*` headers of untrusted clients before this option applies.
+    // Accept `trustForwardHeader`, but ignore its value. Tribune trusts the `X-Forwarded-*` headers
+    // of a request only if they come from one of the load balancer's `trusted_proxies`, and a tag
+    // cannot change that.
     options.flag("trustforwardheader")?;
     let skips_verify = options.flag("tls.insecureskipverify")?;
     // `tls.insecureskipverify` is the only supported option under `tls`. Reading it above has
@@ -215,7 +216,9 @@ fn limit_key(options: &mut Options<'_>, default: LimitKey) -> Result<LimitKey, P
 /// Refuses an `ipStrategy` that takes the client's address from `X-Forwarded-For`. Any client can
 /// forge that header, so a tag must not be able to make the balancer trust it.
 fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
-    // The empty key is `ipStrategy` itself, as in `ipstrategy=true`. Accept and ignore it.
+    // Traefik allows a bare `ipstrategy=true`, which sets none of the strategy's options. Keys in
+    // `strategy` are relative to `ipstrategy`, so that tag has the key `""`. Read the tag here, so
+    // that it is not reported as unknown.
     strategy.flag("")?;
     let depth = strategy.number::<i64>("depth")?;
     if depth.is_some_and(|depth| depth > 0) {

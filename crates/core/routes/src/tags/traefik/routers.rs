@@ -23,18 +23,22 @@ use crate::tags::reader::{Reader, invalid, shortened};
 /// A Traefik router that has been read, with the route that it declares.
 pub(super) struct Router {
     pub route: DeclaredRoute,
-    /// Set if the router's rule has a matcher that Tribune cannot evaluate, and the rest of the
-    /// rule matches every request. It is then unknown which requests the router is meant for.
+    /// Set if Tribune cannot tell at all which requests the router is meant for. That happens when
+    /// the router's rule has a matcher that Tribune cannot evaluate, and no other matcher narrows
+    /// the requests down. The function `routes` must then choose which requests this router gets.
     unevaluable_rule: Option<Problem>,
 }
 
 /// Reads one Traefik router. `instance_services` are the Traefik services of the same instance and
 /// protocol.
 ///
-/// Warns and returns `None` if it is unclear which requests the router is for. There is one
-/// exception: a router with middlewares, whose rule is valid but cannot be evaluated, is returned
-/// and answers 503. Its middlewares may restrict access, so its requests must not fall through to
-/// another route.
+/// Warns and returns `None` if it is unclear which requests the router is for, for example because
+/// its rule is invalid.
+///
+/// A valid rule can be unclear too, if it uses only matchers that Tribune does not support. If a
+/// router with such a rule has middlewares, they may be meant to restrict access, so the router is
+/// still returned. The function `routes` then makes it answer 503 for the requests that the
+/// instance's other routers match.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
@@ -83,11 +87,12 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
             continue;
         }
 
-        // Tribune cannot evaluate the rule of `route`, and drops the route here. To save memory,
-        // only one route with an unusable rule is kept for each protocol, such as HTTPS or TCP.
-        // That route, `kept`, answers 503 in place of the dropped ones, so it must apply on their
-        // listeners too. If the listeners differ, clear those of `kept`, because an empty list
-        // means all listeners.
+        // Tribune cannot evaluate the rule of `route`. To save memory, only one such route is kept
+        // for each transport, such as HTTPS or TCP, and `route` is dropped here. The kept route
+        // answers 503 for the requests that the instance's other routes match, so that none
+        // bypasses an access restriction. It must do that on the listeners of `route` too. So if
+        // the two routes have different listeners, clear the list in `kept`: an empty list means
+        // all listeners.
         if let Some(kept) = restricted.get_mut(&route.transport)
             && kept.listeners != route.listeners
         {
@@ -164,13 +169,13 @@ fn read_matching(
     // The rule contains a matcher that Tribune cannot evaluate, so `condition` may match too many
     // requests. Such a route must not forward any of them.
     if let Some(problem) = translator.untested {
-        // Tribune cannot evaluate some matchers in this router's rule. If `condition` is `ALWAYS`,
-        // nothing is left that narrows down which requests the router is for, so drop the router.
+        // Tribune cannot evaluate some matchers in this router's rule. If the remaining `condition`
+        // is `ALWAYS`, the router would capture the requests of every service, so drop the router.
         //
-        // But keep a router that has middlewares, and let it answer 503. The middlewares may
-        // restrict access, and without the router, requests could bypass them through another
-        // route. The function `routes` later gives the router a narrower condition, so that it does
-        // not block other services.
+        // A router with middlewares must be kept, though. The middlewares may restrict access, and
+        // requests could otherwise bypass them through another router of the same instance. The
+        // function `routes` later replaces `ALWAYS` with the conditions of the instance's other
+        // routers, so that only this instance's requests get a 503.
         if condition == Condition::ALWAYS {
             if !options.has("middlewares") {
                 return Err(problem);
