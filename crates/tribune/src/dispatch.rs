@@ -77,7 +77,9 @@ pub fn main() -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Returns the first argument that is not valid UTF-8 and that the command would misread.
+/// Returns the first argument that must be rejected because it is not valid UTF-8. Most commands
+/// handle only text, so they reject every such argument. A few `kv` commands accept arbitrary
+/// bytes, and reject an argument only if its lossy UTF-8 form equals that of a different argument.
 pub fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
     // These `kv` commands accept any bytes as keys and values.
     let takes_bytes = match arguments {
@@ -179,8 +181,9 @@ fn program_help(console: &Console) -> String {
 fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Option<String> {
     let has_failed = code != 0;
     if matches!(command.run, Run::Parent) {
-        // A line such as `kv list -help` succeeds by showing the help of `kv`, but `list` is still
-        // an unknown subcommand.
+        // Give a hint about an unknown subcommand even if the command line has succeeded. For
+        // example, `kv list -help` succeeds by showing the help of `kv`, but the user should still
+        // learn that `list` does not exist.
         let names_subcommand = rest.first().is_some_and(|word| !word.starts_with('-'));
         if has_failed || (names_subcommand && !console.is_consul()) {
             return suggestion::unknown_command(command.name, rest);

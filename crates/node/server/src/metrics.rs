@@ -52,7 +52,8 @@ pub(crate) struct RaftMetrics {
     pub saturation: Sample,
     /// The share of time, from 0 to 1, that was spent on applying entries.
     pub fsm_saturation: Sample,
-    /// `candidate` and `leader` both count the elections that this server has won.
+    /// Consul has the two metrics `raft.state.candidate` and `raft.state.leader`, so Tribune offers
+    /// both. It increments both of them whenever this server wins an election.
     pub candidate: Counter,
     pub leader: Counter,
     /// Counts how often this server has started to follow a new leader.

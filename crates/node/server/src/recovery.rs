@@ -52,7 +52,8 @@ pub enum RecoverError {
     /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The identity cannot be read or written.
+    /// The file `identity.json`, which holds this server's node id and Raft id, cannot be read or
+    /// written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The log is damaged.
@@ -119,7 +120,9 @@ impl SurvivingServer {
         // switch.
         self.identity.recovered = Some(incarnation);
         self.identity.save(&mut self.data_dir)?;
-        // The state keeps a list of its recoveries, in which this id names the new one.
+        // Making this server the only member of its cluster may lose writes that only the other
+        // servers had. The event is therefore recorded under a random id, by which datacenters that
+        // replicate from this one notice it.
         let recovery_id = random_uuid();
         self.data
             .recover(&mut self.log_dir, raft_id(incarnation), recovery_id)?;

@@ -89,7 +89,7 @@ impl Shared {
         }
     }
 
-    /// Sets the cluster of this server.
+    /// Sets the gossip tag with which this server tells other agents which cluster it belongs to.
     pub fn set_cluster(&self, cluster: ClusterTag) {
         self.cluster.send_replace(cluster);
     }

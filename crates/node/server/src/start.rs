@@ -85,7 +85,8 @@ pub struct NewCluster {
     /// The feature gates that are set, by name.
     pub feature_gates: BTreeMap<String, bool>,
     pub entries: AutomaticEntries,
-    /// The cluster's id and its first CA root.
+    /// The id that the new cluster gets, and the first root certificate of its service mesh CA.
+    /// With `None`, the first leader sets neither.
     pub first: Option<(uuid::Uuid, CaRoot)>,
 }
 
@@ -180,7 +181,9 @@ impl ServerControl {
 const DISK_THREAD: &str = "disk";
 const NOTIFIER_THREAD: &str = "notifier";
 
-/// A snapshot is due after this many bytes of log entries, regardless of the size of the state.
+/// A snapshot is due after at most this many bytes of new log entries. A large state is expensive
+/// to write, so it normally gets fewer snapshots than a small one. This limit keeps the log from
+/// growing too long in that case.
 const SNAPSHOT_BYTES: u64 = 256 << 20;
 
 /// Starts a server. Without a disk it keeps everything in memory.
@@ -382,10 +385,11 @@ fn own_replica_config(config: &ServerConfig, disk: Option<&FileDisk>) -> Replica
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
         is_temporary: disk.is_none(),
-        // If this server was down for a long time, its catalog may list nodes that are gone. When
-        // it becomes the leader, it therefore checks for missing nodes sooner than it would after a
-        // quick restart. The downtime is read from a file in the data directory, which is the
-        // parent of the log's directory `disk`.
+        // A new leader normally waits a while before it marks a node that is missing from the
+        // gossip pool as failed, because the node's agent may not have found it yet. After a long
+        // downtime it waits less, because the catalog may show machines as healthy that are long
+        // gone. The downtime is read from a file in the data directory, which is the parent of the
+        // log's directory `disk`.
         was_down_long: disk
             .and_then(|disk| disk.root().parent())
             .is_some_and(was_down_long),
@@ -400,10 +404,11 @@ fn own_replica_config(config: &ServerConfig, disk: Option<&FileDisk>) -> Replica
 }
 
 /// Decides whether the agent was down for a long time. A running agent regularly writes the time to
-/// the file `heartbeat`, and this function compares it with the current time.
+/// the file `heartbeat`, and this function compares that time with the current one.
 ///
 /// A missing file counts as a short downtime, because older versions of Tribune write none. A
-/// damaged file counts as a long one, because a power failure may have caused the damage.
+/// damaged file suggests a power failure rather than a quick restart, so it counts as a long
+/// downtime.
 fn was_down_long(data_dir: &Path) -> bool {
     let Ok(bytes) = std::fs::read(data_dir.join(HEARTBEAT_FILE)) else {
         return false;
@@ -415,9 +420,10 @@ fn was_down_long(data_dir: &Path) -> bool {
     Heartbeat::decode(&bytes).is_none_or(|last| Downtime::between(last, now) != Downtime::Brief)
 }
 
-/// The settings with which `recover_identity` loads a Raft log. This server is the only voter, and
-/// the limit on the number of log entries between snapshots is turned off. A server that starts
-/// normally overrides these two settings.
+/// Returns the minimal settings with which a Raft log can be loaded: this server is the only voter,
+/// and no number of entries triggers a snapshot. `recover_identity` only reads the log, so it uses
+/// these settings as they are. A normal start builds on them, and sets the real voters and snapshot
+/// limit.
 fn base_replica_config(id: u64) -> ReplicaConfig {
     ReplicaConfig {
         id,
@@ -430,7 +436,9 @@ fn base_replica_config(id: u64) -> ReplicaConfig {
     }
 }
 
-/// Fails if the log ends before the position that the `log-mark` file has recorded.
+/// Fails if the Raft log has lost entries at its end, for example because it was replaced by an
+/// older copy. The file `log-mark` records an index that the log is known to have reached, so the
+/// log must not end before that index.
 fn check_log_end(log: &RecoveredLog, identity: &Identity) -> Result<(), ServerError> {
     let snapshot_index = log.snapshot.as_ref().map(|(meta, _)| meta.index);
     let last_entry_index = log.entries.last().map(|entry| entry.index);

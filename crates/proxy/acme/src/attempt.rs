@@ -119,7 +119,8 @@ pub(crate) async fn run(
     }
 }
 
-/// An attempt that holds the lock on the host name `name`.
+/// One attempt to get a certificate for the host name `name` from an ACME CA. The attempt holds a
+/// lock in the KV store, so that no other load balancer orders the same certificate meanwhile.
 struct Attempt<'a> {
     shared: &'a Shared,
     name: &'a str,
@@ -173,7 +174,8 @@ impl Attempt<'_> {
         // that case.
         let challenge_kind = self.record.challenge.unwrap_or(ChallengeKind::Http01);
         let chain = order::certificate(&mut order, &self.transport, challenge_kind).await;
-        // Note the order's status before an error in `chain` ends this function.
+        // An order that the CA has marked as invalid cannot be resumed, so `fail` must delete it
+        // from the KV store. Record the status here, before `chain?` below can return early.
         self.is_order_invalid = order.state().status == OrderStatus::Invalid;
         let secret = CertificateSecret {
             chain: chain?,

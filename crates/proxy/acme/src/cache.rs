@@ -83,8 +83,9 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
     }
 }
 
-/// Adds the certificates `from_disk` to those `in_use`. A certificate in use is kept if it comes
-/// from the same CA, unless the one from the disk is newer.
+/// Adds the certificates `from_disk`, which come from the configured CA, to those `in_use`. If both
+/// have a certificate from that CA for a host name, the newer one wins. A certificate in use that
+/// comes from a previously configured CA is always replaced.
 fn add_newer(in_use: &mut Certificates, from_disk: &Certificates) {
     for (name, saved) in from_disk {
         let of_same_ca = in_use

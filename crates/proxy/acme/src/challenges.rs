@@ -13,7 +13,9 @@ use crate::records::{ChallengeKind, OpenChallenge, Presence};
 use crate::snapshot::Snapshot;
 use crate::store::{Answers, Store};
 
-/// Keeps the store's challenge responses in step with the challenges that are open in the cluster.
+/// Prepares this load balancer's responses to the ACME challenges of all unfinished certificate
+/// orders, whichever balancer has placed them. The responses are put in `store`, where the CA's
+/// validation requests find them.
 pub(crate) struct Responder {
     store: Arc<Store>,
     /// The challenges that are being answered, each with the host name that it validates.

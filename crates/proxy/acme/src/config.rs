@@ -116,7 +116,8 @@ fn read_account(account: &ExternalAccount) -> Result<ExternalAccountKey, AcmeErr
     Ok(ExternalAccountKey::new(account.key_id.clone(), &key))
 }
 
-/// CAs hand out keys in either alphabet of Base64, with or without padding.
+/// Decodes the key for ACME external account binding, which a CA gives to its customers. Some CAs
+/// use standard Base64 and others the URL-safe kind, so both are accepted, with or without padding.
 fn decode_key(text: &str) -> Option<Vec<u8>> {
     let text = text
         .trim()

@@ -15,7 +15,9 @@ pub enum AcmeError {
          the one of -token"
     )]
     Denied(String),
-    /// The KV store records earlier values under `prefix`, where private keys are stored.
+    /// The KV store keeps a history of old values for the keys under `prefix`, and the load
+    /// balancer cannot turn that off. The balancer stores private keys there, which would remain
+    /// readable in the history after being replaced or deleted.
     #[error(
         "the history of keys would keep old private keys, and the balancer cannot turn it off: \
          {reason}. Run `tribune kv limits -history=0 {prefix}`"

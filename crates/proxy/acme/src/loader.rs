@@ -42,9 +42,10 @@ struct Difference {
     is_wanted: bool,
 }
 
-/// For each host name that `reconcile` has already processed, the mismatch that it was called for.
-/// A mismatch means that this load balancer's certificate differs from the one that the KV store
-/// lists. `reconcile` is called again for a host name only if its mismatch has changed.
+/// The host names whose certificate has already been synchronised between this load balancer and
+/// the KV store, each with the mismatch that prompted it. Some mismatches remain after
+/// synchronising. Remembering them avoids reading the same certificates from the KV store again and
+/// again.
 type HandledDifferences = SortedMap<String, Difference>;
 
 /// Synchronises this balancer's certificates with those in the cluster, whenever either may have
@@ -87,9 +88,10 @@ async fn reconcile_all(
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
     }
-    // This load balancer may write a certificate to the KV store only if the host name is in
-    // `wanted`, and only while it has a working Consul session. If it has no session, make `wanted`
-    // empty. It then still reads certificates from the KV store, but writes none.
+    // `wanted` holds the host names for which this load balancer needs an ACME certificate. The
+    // balancer writes certificates to the KV store only for those names. Without a working Consul
+    // session, it is assumed to be unable to write, so make `wanted` empty. The balancer then still
+    // reads certificates, but writes none.
     let can_write = shared.presence.status().borrow().session().is_some();
     let wanted = match wanted {
         Some(wanted) if can_write => wanted,
@@ -178,10 +180,11 @@ fn differences(
         }
 
         // The KV store has two entries for a host name: the certificate, and a `NameRecord` with
-        // the certificate's serial number. The certificate can exist although the record lists
-        // none. That happens when an operator deletes the record to force a renewal, and the next
-        // order creates an empty record. So if this load balancer has no certificate for the name,
-        // look for one in the KV store whatever the record says.
+        // the certificate's serial number. An operator can delete the record to force a renewal,
+        // and the next order then creates a record that lists no certificate. The old certificate
+        // is still stored, and should be served until the new one arrives. So if there is a record
+        // and this load balancer has no certificate, look in the KV store even if the record lists
+        // none.
         let may_be_stored = record.is_some() && held.is_none();
         if recorded_serial != held_serial || may_be_stored {
             let difference = Difference {
@@ -266,11 +269,12 @@ async fn reconcile(
     Ok(())
 }
 
-/// Writes this balancer's certificate for `name` to the KV store, if the stored certificate is
-/// older or missing, as after a restore. Returns true if it wrote the certificate.
+/// Writes this load balancer's certificate for `name` to the KV store, if the certificate there is
+/// older or missing, as after a restore. Also updates `record`, the separate KV entry that
+/// describes the certificate and schedules its renewal. Returns true if it wrote the certificate.
 ///
-/// Nothing is written if the certificate is still stored and only its `NameRecord` was deleted.
-/// That is how an operator asks for a new certificate.
+/// A missing `record` alone is not repaired, because an operator deletes that entry on purpose to
+/// force a renewal.
 pub(crate) async fn write_back(
     shared: &Shared,
     name: &str,

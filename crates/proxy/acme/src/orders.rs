@@ -106,8 +106,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Returns the host names whose validation has failed, and may be retried before the back-off ends
-/// if a TLS client asks for the name.
+/// Returns the host names that the CA has failed to reach, and for which a client's TLS handshake
+/// would trigger a new certificate order before the backoff ends. If a client can reach the load
+/// balancer under a name, the CA probably can too.
 fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     let waiting = snapshot
         .names
@@ -219,7 +220,9 @@ impl Job {
             return Ok(());
         };
 
-        // Read the record again, because it has changed at least by the write above.
+        // Read the host name's `NameRecord` again, to store the CA's renewal window in it. The
+        // check-and-set below needs the record's current modify index, which our own write above
+        // has changed. Another load balancer may also have changed the record meanwhile.
         let pair = shared.cluster.read(&key, Consistency::Newest).await?;
         let Versioned::<NameRecord> {
             value: mut record,

@@ -26,8 +26,8 @@ pub(crate) struct Shared {
     pub cluster: Cluster,
     pub store: Arc<Store>,
     /// The KV key that tells other load balancers which ACME challenges this load balancer answers.
-    /// The session that holds this key also holds the locks on certificate orders and on the ACME
-    /// account.
+    /// The key's session is also used to lock certificate orders and the ACME account, so those
+    /// locks are released if this balancer dies.
     pub presence: HeldKey,
     /// The KV key in which this load balancer reports its certificates to `tribune status`.
     pub report: HeldKey,

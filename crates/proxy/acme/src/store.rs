@@ -43,7 +43,9 @@ pub struct Store {
     /// So this channel is also notified whenever the certificates change.
     loading_until: watch::Sender<Option<Instant>>,
     pub(crate) answers: ArcSwap<Answers>,
-    /// Records the handshakes that ask for a name without a valid certificate.
+    /// Records the host names that TLS clients have asked for while this load balancer had no valid
+    /// certificate for them. If a client can reach a name, the CA probably can too, so a failed
+    /// order for that name is retried early.
     pub(crate) visits: Visits,
 }
 
@@ -105,7 +107,8 @@ impl Store {
         self.loading_until.send_modify(|_| {});
     }
 
-    /// Returns a receiver that wakes when the certificates change, or loading begins or ends.
+    /// Returns a receiver that wakes when the certificates change. It also wakes when the initial
+    /// loading of certificates from the cluster's KV store begins or ends.
     pub(crate) fn changes(&self) -> watch::Receiver<Option<Instant>> {
         self.loading_until.subscribe()
     }

@@ -235,12 +235,10 @@ impl LoadedFiles {
             if listed.contains_key(path) || is_in_any(path, &self.unreadable) {
                 return true;
             }
-            // A missing file may be in the middle of being replaced, so drop its certificate only
-            // if it is missing in two polls in a row. A file that exists but is no longer listed as
-            // a certificate is dropped at once.
-            //
-            // `at_last_check` holds the file's metadata from the previous poll, because each poll
-            // updates it only after this function has run.
+            // The latest scan of the directory did not find a certificate at `path`. If the file is
+            // missing, it may be in the middle of being replaced, so drop its certificate only if
+            // the file was missing at the previous scan too. If the file exists, the rules for file
+            // names have stopped treating it as a certificate, so drop it at once.
             let was_missing = watched.at_last_check.certificate.is_none();
             let is_gone = was_missing || path.is_file();
             if is_gone && watched.certificate.is_some() {

@@ -79,7 +79,8 @@ fn to_latin1(name: &OsStr) -> String {
     name.as_bytes().iter().copied().map(char::from).collect()
 }
 
-/// The reverse of [`to_latin1`].
+/// Restores a file name that [`to_latin1`] has turned into text, by turning each character back
+/// into one byte.
 fn from_latin1(characters: &str) -> OsString {
     let bytes = characters
         .chars()

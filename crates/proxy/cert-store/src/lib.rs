@@ -101,7 +101,8 @@ impl CertificateStore {
         }
     }
 
-    /// Sets the source of certificates from a CA. Only the first call has an effect.
+    /// Registers the ACME client, which TLS handshakes then ask for a certificate if no file has a
+    /// valid one. A store has only one such client, so later calls are ignored.
     pub fn set_issuer(&self, issuer: Arc<dyn Issuer>) {
         self.issuer.get_or_init(|| issuer);
     }
@@ -264,15 +265,17 @@ pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
     remaining_s <= NEAR_END_S_MAX.min(lifetime_s / NEAR_END_LIFE_PARTS)
 }
 
-/// A certificate is never considered close to expiry with more than 30 days left. The certificates
-/// of agents have the same threshold.
+/// A certificate counts as close to expiry, and so as overdue for replacement, when at most 30 days
+/// are left. For short-lived certificates, `NEAR_END_LIFE_PARTS` sets a shorter time. The
+/// certificates of agents have the same threshold.
 const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
 /// A short-lived certificate counts as close to expiry when only a quarter of its lifetime is left.
 /// Tools that renew certificates normally do so when a third is left. So if only a quarter is left,
 /// the renewal is overdue.
 const NEAR_END_LIFE_PARTS: i64 = 4;
-/// The shortest pause between checks of the certificate files. A new file is loaded only after two
-/// checks, so tests use a shorter pause to run quickly.
+/// The shortest pause between two checks of the certificate files for changes. A changed file is
+/// loaded only once two checks in a row have seen the same metadata, because it may still be being
+/// written. Tests use a shorter pause to run quickly.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The pause after checking the files is this many times as long as the check took, so that even

@@ -31,8 +31,9 @@ pub struct Config {
     pub(crate) instance_roots: Credentials,
     /// The content of `instance_ca_file`, which is kept so that a reload can detect a change.
     instance_ca: Vec<u8>,
-    /// The TLS settings that have yet to be activated, or `None` if no certificates are configured.
-    /// Only `Edge` reads this, and takes the value out when it applies the configuration.
+    /// The loaded TLS settings for clients' connections, or `None` if no certificates are
+    /// configured. Applying this configuration moves the value out, so the field is always `None`
+    /// afterwards.
     pub(crate) tls: Option<PreparedTls>,
     pub(crate) mesh: Option<MeshTls>,
     /// Limits how long the load balancer keeps each connection to a mesh service, so that no
@@ -119,8 +120,10 @@ impl Config {
             .as_ref()
             .and_then(|tracing| tracing.ca_file.as_ref());
         let tracing_ca = tracing_ca_file.and_then(FileStamp::of);
-        // Start a recorder now, because applying a configuration must not fail. If its settings
-        // turn out to be unchanged, `keep_recorder_of` discards it.
+        // Start the access log and the tracer while loading the configuration, because starting
+        // them can fail and the later step of applying the configuration must not. If a reload
+        // leaves their settings unchanged, `keep_recorder_of` discards these new ones and keeps the
+        // running ones.
         let recorder = recorder::start(&settings)?;
         Ok(Config {
             tls,

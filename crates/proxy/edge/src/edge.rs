@@ -103,8 +103,7 @@ impl Edge {
             drop(state);
             // At startup, requests wait until the routes in all service tags have been read from
             // the catalog. With `routes_from_tags` off, the tags will never be read, so end that
-            // wait. No request can match an incomplete set of routes from tags, because
-            // `set_settings` above has removed all of those routes.
+            // wait.
             self.shared.set_complete();
             for service in services {
                 self.set_service(&service, Vec::new(), &BTreeSet::new());
@@ -161,8 +160,9 @@ impl Edge {
     }
 
     /// Removes the instances from all routes that are defined in service tags. Call this when the
-    /// cluster refuses the load balancer's ACL token. The routes themselves remain, and get
-    /// instances again with the next `set_service` for their service.
+    /// cluster refuses the load balancer's ACL token, so that the balancer stops using instances
+    /// that it has lost the right to see. The routes themselves remain, and get instances again
+    /// with the next `set_service` for their service.
     pub fn hide_services(&self) {
         let mut state = lock(&self.state);
         for service in state.backends.declaring_services() {
@@ -171,18 +171,22 @@ impl Edge {
         state.fill_backends();
     }
 
-    /// Signals that the route tags of all services have been read. Until then, only the routes from
-    /// the configuration file are served. A route from tags could otherwise match requests that
-    /// belong to a route which is still unread and has stricter access rules.
+    /// Signals that the tags of all services, which can define routes, have been read from the
+    /// catalog.
+    ///
+    /// Until then, only the routes from the configuration file are served. With only some of the
+    /// tags known, a request could match one service's general route, and bypass the stricter
+    /// access rules of another service's more specific route.
     pub fn set_complete(&self) {
         self.shared.set_complete();
     }
 
-    /// Waits until a backend needs its own catalog query, and returns that query for the caller to
-    /// run. Only one task may wait.
+    /// Waits until the load balancer needs a new catalog query to find the instances for a route,
+    /// and returns that query for the caller to run. Routes from the configuration file need such
+    /// queries, because [`Edge::set_service`] supplies instances only to routes that are defined in
+    /// service tags.
     ///
-    /// For example, the backends of routes from the configuration file need a query, because
-    /// [`Edge::set_service`] supplies instances only to routes that are defined in service tags.
+    /// Only one task at a time may wait in this method.
     pub async fn next_catalog_watch(&self) -> CatalogWatch {
         let request =
             poll_fn(|context| lock(&self.state).backends.poll_watch_request(context)).await;
@@ -239,7 +243,8 @@ impl Edge {
         )
     }
 
-    /// Returns the instances that the route table excludes because of a warning about their tags.
+    /// Returns the instances that get no traffic because the route definitions in their service
+    /// tags cannot be used, together with the reasons.
     pub fn left_out_instances(&self) -> LeftOutInstances {
         let state = lock(&self.state);
         state.backends.left_out_instances(&state.routing.table)
@@ -315,8 +320,9 @@ impl State {
         for key in &changes.backends_removed {
             self.backends.remove(key);
         }
-        // The table has evaluated these services' tags again, so their instances may now belong to
-        // other backends.
+        // The routing table has rebuilt the routes that these services define in their tags. An
+        // instance serves the routes that its own tags define, so the list of instances behind each
+        // route must be rebuilt too.
         for service in &changes.services_resolved {
             self.backends.mark_stale(service);
         }

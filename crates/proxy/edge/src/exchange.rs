@@ -25,9 +25,8 @@ use crate::sticky::Affinity;
 pub(crate) struct OpenExchange {
     /// The entry of the routing table that the request has matched.
     route: OnceCell<Arc<Entry>>,
-    /// How many of the route's steps (middleware such as authentication or header edits) may change
-    /// the response, counted from the first. Steps that the request never reached are excluded. On
-    /// the response, the steps run in reverse order.
+    /// How many of the route's steps (middleware such as authentication or header edits) the
+    /// request has reached. Only those steps get to edit the response, in reverse order.
     response_steps: Cell<usize>,
     /// True if the client uses TLS, either to this balancer or to a proxy in front of it.
     is_secure: Cell<bool>,
@@ -42,7 +41,8 @@ pub(crate) struct OpenExchange {
     split: Cell<Option<usize>>,
 }
 
-/// The facts that decide whether the response sets a new sticky cookie.
+/// What a request's sticky cookie asked for, and where the request really went. If the two differ,
+/// the response sets a new cookie.
 #[derive(Clone, Copy)]
 struct Stickiness {
     /// The backend and the instance that the client's sticky cookie asks for.

@@ -266,7 +266,9 @@ impl<'a> RequestHandler<'a> {
         Ok(Lookup::Found(entry.clone()))
     }
 
-    /// On a listener that has TLS routes, checks the request's host against the TLS handshake.
+    /// A browser may reuse a TLS connection for a host other than the server name in its handshake.
+    /// If the request's host belongs to a TCP route, which only a new handshake can select, this
+    /// fails with status 421 so that the browser reconnects.
     fn check_tls_host(&self, routing: &Routing, head: &Parts) -> Result<(), Refusal> {
         let listener = &self.session.port.listener.name;
         if let Some(handshake) = &self.session.tls

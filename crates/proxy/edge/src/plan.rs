@@ -38,9 +38,9 @@ pub(crate) struct PlannedSplit {
     pub host: Option<HeaderValue>,
     pub rewrites: Box<[Rewrite]>,
     /// When this `PlannedSplit` was created, on the load balancer's monotonic clock. A new backend
-    /// must first fetch its instances from the catalog. For a short time after `planned_at`, the
-    /// route assigns requests to the backend even though that fetch is unfinished. After that time,
-    /// a backend that is still loading loses this special treatment.
+    /// must first fetch its instances from the catalog. For a short time after `planned_at`, it
+    /// gets its share of requests anyway, and those requests wait for the fetch. If the fetch takes
+    /// longer, the route's other backends take over that share.
     pub planned_at: Duration,
 }
 

@@ -103,12 +103,11 @@ impl Handler for HttpSession {
         RequestHandler::new(self, origin, dispatch).decide(head)
     }
 
-    /// Called instead of `decide` for a request that the proxy answers by itself, such as one with
-    /// an invalid host. Starts the request's log record.
+    /// Starts the log record of a request that the proxy answers by itself without routing it, such
+    /// as one with an invalid host.
     ///
-    /// `decide` can take the client's address from the headers that a trusted proxy has set. This
-    /// method lacks the `ClientAddress` that is needed for that, so it logs the address of the
-    /// connection's peer.
+    /// The record shows the address of the connection's peer. This method is not given the means to
+    /// resolve the original client's address from a trusted proxy's headers.
     fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>> {
         let routing = self.port.shared.routing.load();
         Some(self.record(&routing.config, self.addresses.client.ip(), head)?)

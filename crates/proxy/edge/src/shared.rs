@@ -102,6 +102,7 @@ impl Shared {
     }
 }
 
-/// How long a request waits for the first read of the catalog. That read takes longer only if no
-/// server can be reached.
+/// At startup, the load balancer must read the routes in service tags from the catalog. A request
+/// waits at most this long for that read, which is enough unless no server is reachable. After
+/// that, only the routes from the configuration file are available to it.
 const COMPLETION_TIME_MAX: Duration = Duration::from_secs(5);

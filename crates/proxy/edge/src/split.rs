@@ -16,9 +16,9 @@ use crate::plan::PlannedSplit;
 enum Counting {
     /// Counts only the instances that can take requests, which excludes ejected and drained ones.
     Working,
-    /// A backend's weight is computed from all of its instances, even those that take no requests
-    /// because they have failed repeatedly or are being drained. If the backend's instances have
-    /// not been fetched from the catalog yet, it is assumed to have one.
+    /// Counts all instances, even those that have failed repeatedly or are being drained. This is
+    /// the fallback if no backend has a working instance. A backend whose instances have not been
+    /// fetched from the catalog yet is assumed to have one.
     Possible,
     /// Pretends that every backend has exactly one instance, so that only the configured shares of
     /// traffic decide.
@@ -76,9 +76,12 @@ pub(crate) fn choose(
     0
 }
 
-/// Counts the working instances of one of a route's backends. While the instances of a new backend
-/// are still being fetched from the catalog, the count is 1. Otherwise the backend that was fetched
-/// first would get all clients, and sticky cookies would keep them there.
+/// Counts the working instances of one of a route's backends, from which the backend's share of the
+/// traffic is computed.
+///
+/// A new backend whose instances are still being fetched from the catalog counts as having one. If
+/// it counted as empty, the backend whose fetch finished first would get all clients, and sticky
+/// cookies would keep them there.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
     // The catalog lists no healthy instance for this backend. The backend still remembers its
     // former instances, in case their agents are only restarting. But nothing checks the health of
@@ -91,9 +94,9 @@ fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
     selection.targets().filter(works).count() + usize::from(is_being_fetched)
 }
 
-/// How long a new backend of a route gets its share of the traffic while its instances are still
-/// being fetched from the catalog. Fetching takes longer than this only if no server is reachable,
-/// and the traffic then goes to the route's other backends.
+/// How long a new backend of a route gets its share of the requests while its instances are still
+/// being fetched from the catalog. Those requests wait for the fetch. Fetching takes longer than
+/// this only if no server is reachable, and new requests then go to the route's other backends.
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -28,8 +28,9 @@ pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
         write(b"REDACTED");
         match parameter.last() {
             Some(b'&') => write(b"&"),
-            // The `?` that ends this redacted parameter may really be part of its value. What
-            // follows could then be secret too, so the rest of the URL is left out.
+            // The loop splits the query at `?` as well as `&`, to find secrets in nested URLs. But
+            // this `?` may just be a character in the secret value. What follows would then be
+            // secret too, so the remainder of the URL is left out.
             Some(b'?') => return,
             _ => {}
         }

@@ -128,8 +128,9 @@ impl Losses {
 const SHARDS_MAX: usize = 16;
 /// Once a batch reaches this size, the worker takes it without waiting for more items.
 const BATCH_BYTES: usize = 128 << 10;
-/// The capacity of one shard, which is about 8,000 lines or 5,000 spans. A shard's spans are sent
-/// in one request, and collectors accept up to 4 MiB.
+/// The capacity of each of the buffers (shards) into which the queue is divided. It is enough for
+/// about 8,000 log lines or 5,000 tracing spans. All spans of one buffer are sent in one request,
+/// so this must stay well below the 4 MiB that trace collectors accept.
 pub(crate) const SHARD_BYTES_MAX: usize = 2 << 20;
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -58,7 +58,8 @@ pub(crate) enum NextRound {
     OnDemand,
     /// Run again after a short wait, even if nothing wakes the worker.
     Soon,
-    /// Run again after this pause, which only a flush or the end of the worker cuts short.
+    /// Process the queue again after this pause. New items in the queue do not shorten the pause.
+    /// Only a flush or a request to stop the thread does.
     AfterBackoff(Duration),
 }
 

@@ -54,7 +54,8 @@ pub(crate) struct Planned {
     /// The counters of calls to the target, or `None` if the target is outside the mesh.
     pub sent: Option<Arc<SentCounters>>,
     limits: Limits,
-    /// The certificate with which the proxy calls the target, or `None` outside the mesh.
+    /// The mesh certificate that the proxy presents when it calls the target. It is `None` if the
+    /// target is outside the mesh.
     identity: Option<Arc<Identity>>,
     /// The service and datacenter that the certificates of the target's instances must name.
     expected: Arc<Expected>,
@@ -295,7 +296,9 @@ fn balancer_settings(target: &Target) -> LoadBalancer {
             target.source.name.clone()
         },
         filter: target.source.filter.clone(),
-        // Here the protocol only decides whether the TLS handshake offers ALPN protocols.
+        // The sidecar uses this setting only to control ALPN in TLS handshakes with the target.
+        // `Protocol::Http` makes the handshake offer ALPN, which HTTP/2 needs. `Protocol::Tcp`
+        // offers none.
         protocol: if target.is_http2 {
             Protocol::Http
         } else {
@@ -309,9 +312,10 @@ fn balancer_settings(target: &Target) -> LoadBalancer {
             _ => Policy::RoundRobin,
         },
         connect_timeout: positive_or(target.connect_timeout, CONNECT_TIMEOUT),
-        // `target.response_timeout` is the route's `RequestTimeout`. The balancer's
-        // `request_timeout` enforces it for the whole response. Its `response_timeout` limits only
-        // the wait for the head, and must not end sooner.
+        // The load balancer has two timeouts: `request_timeout` for the whole response, and
+        // `response_timeout` for just the response's head. Despite its name,
+        // `target.response_timeout` (Consul's `RequestTimeout`) limits the whole response. Make the
+        // timeout for the head at least as long, so that it does not fire first.
         response_timeout: target.response_timeout.max(RESPONSE_TIMEOUT),
         request_timeout: positive_or(target.response_timeout, GoDuration::ZERO),
         max_requests: u32::try_from(target.requests_max)
@@ -333,8 +337,11 @@ fn identity_for<'a>(
     }
 }
 
-/// Returns the TLS server name for calls to a target in the mesh. An invalid name becomes empty
-/// instead of an error: only a gateway needs the name, and not every service name is valid in DNS.
+/// Returns the TLS server name for calls to a target in the mesh. A gateway on the way needs this
+/// name to tell which service is being called, but a sidecar does not.
+///
+/// Not every service name is valid in DNS. For such a service this returns an empty name instead of
+/// an error, so that direct calls to its sidecars still work.
 fn mesh_server_name(target: &Target, identity: &Identity) -> String {
     let name = format!("{}{}", target.server_name, identity.trust_domain);
     let is_valid = ServerName::try_from(name.as_str()).is_ok();

@@ -109,7 +109,8 @@ impl Caller {
             .iter()
             .flat_map(|root| [&*root.root_cert, "\n"])
             .collect();
-        // Parsing only checks that there is at least one certificate.
+        // Reject the response unless it contains at least one certificate. The parsed certificate
+        // itself is not needed.
         CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| CallerError::NoRoots)?;
         let trust_domain = roots.trust_domain.to_lowercase();
         let earlier_trust = self.credentials.borrow().trust.clone();
@@ -118,7 +119,9 @@ impl Caller {
                 earlier.set_roots(&pem);
                 return Ok(());
             }
-            // The trust domain has changed, so end the connections that were made in the old one.
+            // The mesh has a new trust domain. The peers of the open connections were verified
+            // against the old domain's CA roots, which must not be trusted anymore, so close those
+            // connections.
             earlier.distrust_all();
         }
         let trust = Identity::trusting(&trust_domain, &pem);

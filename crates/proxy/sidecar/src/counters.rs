@@ -138,8 +138,9 @@ impl Incoming {
     /// its last report to the agent. Returns `None` if it is not yet time for another report.
     ///
     /// Reports are normally due every `PERIOD_S` seconds while the counts change, and more often
-    /// while calls fail. Without new calls, a reminder is due every `REMINDER_S` seconds. The first
-    /// allowed call, the first failed call and the first denied call are each reported at once.
+    /// while calls fail. Even without new calls, one is due every `REMINDER_S` seconds, so that a
+    /// newly elected leader learns which services call which. A report is due at once when `source`
+    /// has its first ever allowed, failed or denied call.
     pub fn report(&mut self, second: u64, source: &str) -> Option<ReceivedCalls> {
         let totals = self.counters.read();
         let before = self.reported;
@@ -147,13 +148,15 @@ impl Incoming {
             requests: totals.requests - before.requests,
             errors: totals.errors - before.errors,
             denied: totals.denied - before.denied,
-            // This is true if any call from the service `source` has been allowed since the proxy
-            // started counting, even if there was none since the last report.
+            // Unlike the counts above, this flag covers all calls since the proxy started. It tells
+            // a newly elected leader that `source` is an allowed caller, even if `source` has not
+            // called recently.
             was_allowed: totals.requests > 0,
         };
-        // While calls are failing, the proxy reports its counts to the agent more frequently. It
-        // should also do so if intentions have denied every call since the last report. So in that
-        // case, count the denied calls as errors in `tally`, which only determines when to report.
+        // While calls are failing, the proxy reports its counts to the agent more frequently. If
+        // intentions have denied every call since the last report, the caller is completely cut
+        // off, which is just as urgent. So in that case, count the denied calls as errors in
+        // `tally`, which only determines when to report.
         let denials_as_errors = if calls.requests == 0 { calls.denied } else { 0 };
         let tally = Tally {
             calls: calls.requests + denials_as_errors,
@@ -253,8 +256,9 @@ impl SentCounters {
     }
 }
 
-/// The counters of calls to one target, and when to report them. While no call fails, nothing is
-/// reported, because the destination's proxy reports the same calls.
+/// Counts this proxy's calls to one upstream service, and decides when to report them to the
+/// cluster's leader. While no call fails, nothing is reported, because the upstream's own proxy
+/// reports the same calls.
 #[derive(Default)]
 pub(crate) struct Outgoing {
     pub counters: Arc<SentCounters>,

@@ -73,7 +73,9 @@ impl HeaderChanges {
         Some(HeaderChanges(filled.collect()))
     }
 
-    /// Edits `headers`. Changes whose variables have not been filled in are skipped.
+    /// Applies the changes to `headers`. A change whose value contains a variable, such as
+    /// `%PROTOCOL%`, is skipped. Call `HeaderChanges::filled` first to replace the variables with
+    /// their values.
     pub fn apply(&self, headers: &mut HeaderMap) {
         for change in &self.0 {
             if let Change::Fixed(change) = change {

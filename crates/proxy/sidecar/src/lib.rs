@@ -58,7 +58,7 @@ use self::tls::Identity;
 /// How often the proxy tries again to listen on ports that it could not open, and checks whether a
 /// report to its agent is due.
 const TICK: Duration = Duration::from_secs(1);
-/// The number of ticks between two checks of a gateway's TLS files for changes.
+/// How often a gateway checks its TLS files for changes, as a number of `TICK`s of one second each.
 const FILE_CHECK_TICKS: u64 = 3;
 /// The number of ticks after which the proxy tells its agent again which version of its
 /// configuration it has applied.
@@ -346,7 +346,9 @@ impl Sidecar {
                 self.backends.fault.get_or_insert_with(|| fault.clone());
             }
             let virtual_hosts = Arc::new(virtual_hosts);
-            // A draining port never accepts connections again, so it cannot be reused.
+            // A port that is draining only finishes its open connections, and never accepts new
+            // ones again. So if the configuration wants this address to accept connections, a new
+            // port is needed, unless the loop below finds an old one that is not draining.
             let mut needs_new_port = !planned.is_draining;
             for mut port in old_ports.extract_if(.., |port| port.address == planned.address) {
                 port.update(&self.plan, planned, virtual_hosts.clone());

@@ -31,12 +31,14 @@ const WARNING_INTERVAL_S: i64 = 10;
 pub(crate) struct Handshake<'a> {
     pub own: &'a OwnCertificate,
     pub peer_chain: &'a [CertificateDer<'static>],
-    /// The roots against which the peer is verified again later, or `None` if it is verified only
-    /// during the handshake.
+    /// The trusted CA roots. Whenever they change, the peer's certificate is verified again, and
+    /// the connection is closed if that fails. With `None`, the certificate is verified only during
+    /// the handshake.
     pub trust: Option<PeerTrust>,
 }
 
-/// Verifies the peer again whenever the roots change.
+/// What is needed to verify the certificate at the other end of an open connection again whenever
+/// the trusted CA roots change. If the verification fails, the connection is closed.
 pub(crate) struct PeerTrust {
     pub roots: watch::Receiver<RootCertStore>,
     pub role: Role,

@@ -182,7 +182,8 @@ impl VirtualHosts {
         has_one_service.then_some(first)
     }
 
-    /// Returns any virtual host of a service. They all have the same intentions.
+    /// Returns one of the virtual hosts that serve `service`, for looking up the service's
+    /// intentions. Any of them will do, because they all have the same intentions.
     pub fn of_service(&self, service: &str) -> Option<&Arc<VirtualHost>> {
         self.hosts
             .iter()
@@ -190,7 +191,9 @@ impl VirtualHosts {
     }
 }
 
-/// Returns the first target of a listener's routes that is a fixed address rather than a service.
+/// Returns the address of the local application behind a sidecar's inbound listener. That
+/// listener's routes forward to the application by a fixed address instead of a service name, so
+/// this returns the first such address.
 fn application_address(
     planned_listener: &plan::Listener,
     backends: &[Option<Arc<Planned>>],
@@ -264,8 +267,9 @@ impl Acceptor for Listener {
         self.virtual_hosts.borrow().find(server_name)?.tls.clone()
     }
 
-    /// Lets a TLS handshake for the name `APPLICATION_PROBE` succeed only if the application
-    /// accepts connections.
+    /// Lets a client test whether the application behind this sidecar is running, as `tribune why
+    /// connection` does. The client sends `APPLICATION_PROBE` as its TLS server name, and the
+    /// handshake then proceeds only if the application accepts a TCP connection.
     fn precondition(&self, server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
         if server_name != APPLICATION_PROBE {
             return None;
@@ -311,7 +315,9 @@ impl Acceptor for Listener {
             Err(error) => return refuse(&format!("the TLS handshake failed: {error}")),
         };
         let caller = tls.and_then(|tls| identity_of(tls.peer_certificates()?.first()?));
-        // A caller must have a mesh identity on the inbound listener, and on no other.
+        // The inbound listener takes calls from the mesh, so it refuses a caller whose certificate
+        // names no service. Other listeners do not ask for a client certificate. An identity there
+        // would be unexpected, so it is refused too.
         let needs_identity = virtual_hosts.role == Role::Inbound;
         let has_identity = caller.is_some();
         if has_identity != needs_identity {

@@ -72,8 +72,9 @@ struct PairKey {
 struct Callee {
     /// The calling service.
     source: String,
-    /// Holds the name of the service that is called. For a prepared query, the name can change with
-    /// the query's result.
+    /// The service name that the called instances' certificates must contain. Reports use it as the
+    /// name of the called service. It is shared with the TLS verifier instead of copied, because
+    /// for a prepared query it can change with each result.
     expected: Arc<Expected>,
     datacenter: String,
     calls: Outgoing,
@@ -121,10 +122,10 @@ impl Monitor {
         if !is_below_soft_limit && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
-        // Counting all new callers under the name `*` does not bound the size of `state.pairs`,
-        // because each new destination service still adds an entry. So once the map has twice
-        // `PAIRS_MAX` entries, add no more. Calls that would need a new entry get counters that
-        // nobody reads.
+        // `state.pairs` has counters for each pair of a calling and a called service. Beyond
+        // `PAIRS_MAX` pairs, the code above merges all new callers into one, but each new called
+        // service still adds an entry. To bound the memory, add no entries at all beyond twice
+        // `PAIRS_MAX`. Calls that would need one get counters that nobody reads.
         let is_below_hard_limit =
             state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
         let counters = if is_below_hard_limit {
@@ -165,9 +166,9 @@ impl Monitor {
         counters
     }
 
-    /// Decides whether to log a warning, and remembers it if so. Within each `PERIOD_S`, the same
-    /// `message` is logged only once with the same `details`, and at most `WARNINGS_MAX` times in
-    /// total.
+    /// Decides whether to log a warning, and remembers it if so. Within each `PERIOD_S`, an exact
+    /// repetition is suppressed, and each `message` is logged with at most `WARNINGS_MAX` different
+    /// `details`.
     fn admit_warning(&self, message: &str, details: &[&str]) -> bool {
         let warned = &mut self.state().warned;
         let count = warned
@@ -264,9 +265,10 @@ impl Monitor {
 }
 
 impl State {
-    /// Collects the counts of incoming calls that should be reported in this second. They are added
-    /// to `by_service` under the name of the called service. Callers without a certificate are left
-    /// out.
+    /// Adds the counts of incoming calls to `by_service`, under the name of the called service.
+    /// `Incoming::report` decides for each calling service whether its counts are due. Callers
+    /// without a certificate are left out, because they have no service name under which to report
+    /// them.
     fn collect_received_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
         for (key, incoming) in &mut self.pairs {
             let has_certificate = !key.source.is_empty();
@@ -285,8 +287,9 @@ impl State {
                 continue;
             };
             let destination = callee.expected.service.borrow().clone();
-            // Until a prepared query has been answered, its destination may be the query's id. That
-            // id must not be reported, because anybody who knows it can run the query.
+            // If an upstream is a prepared query, the proxy learns the name of the called service
+            // only from the query's first result. Until then, `destination` holds the query's name
+            // or id. An id must not be reported, because anybody who knows it can run the query.
             if !is_uuid(&destination) {
                 let report = by_service.entry(callee.source.clone()).or_default();
                 report.sent.push(SentCalls {

@@ -28,7 +28,9 @@ pub(crate) struct Normalizer {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Treatment {
     Keep,
-    /// The sidecar unescapes the slashes or drops the header, and forwards the request.
+    /// The sidecar repairs the request and forwards it. As the treatment for escaped slashes, this
+    /// decodes `%2F` and `%5C` in the path. As the treatment for header names with an underscore,
+    /// it removes those headers.
     Clean,
     /// The sidecar redirects the client to the normalized path.
     Redirect,
@@ -94,9 +96,9 @@ impl Normalizer {
                 return redirect_to(head).map(Some);
             }
         }
-        // Normalize the path here only if the settings ask for repeated slashes to be merged. If
-        // they do not, `Connection::authorize` may still normalize it later, when an intention has
-        // HTTP rules that must be matched against the request.
+        // Merging repeated slashes is part of `normalize_path`, so call that method if the settings
+        // ask for merging. Otherwise the path need not be rewritten here. `Connection::authorize`
+        // still normalizes it later if an intention has HTTP rules to match against it.
         if self.merges_slashes {
             self.normalize_path(head)?;
         }

@@ -88,10 +88,10 @@ impl CallOutcome {
             return;
         }
         counters.add_error();
-        // The calling application has already given up, so its sidecar proxy never sees this error
-        // response. If the application waited at least `PATIENCE_MIN` for a response, that proxy
-        // has counted the call as a timeout. Mark the error as one that the proxies at both ends
-        // have counted, so that the cluster's leader counts it only once.
+        // Suppose that this is the called service's proxy, and the client has disconnected before
+        // the error response arrived. The client's own sidecar has then normally counted the call
+        // as a timeout. Both proxies report to the cluster's leader, so mark the error as one that
+        // both have counted. The leader then counts it only once.
         if self.has_client_left.get() {
             counters.add_late_error();
             counters.note_cause(FailureCause::Timeout);
@@ -102,9 +102,9 @@ impl CallOutcome {
     /// connection before sending a byte. TCP has no error responses, so this is how a proxy signals
     /// a failure.
     ///
-    /// The destination's proxy reports the same failure to the cluster's leader, provided that it
-    /// has identified the calling service. The leader knows that error responses are reported by
-    /// both ends, and counts them only once. So this call is recorded as an error response too.
+    /// The destination's proxy normally reports the same failure to the cluster's leader. Recording
+    /// the call as an error response keeps it from being counted twice, because the leader expects
+    /// both proxies to report those.
     pub fn reject(&self, counters: &Counters) {
         // `sent_counters` is already `None` if `fail` or `count_error` has counted this call. The
         // same call is therefore never counted as an error twice.
@@ -114,9 +114,9 @@ impl CallOutcome {
         }
     }
 
-    /// Records that the client gave up before the head of the response arrived. If the client
-    /// waited long enough, the calling side's proxy counts a timeout. The destination's proxy
-    /// cannot judge that, because it does not know the client's whole waiting time.
+    /// Records that the client disconnected before the head of the response arrived. If the client
+    /// had waited for at least `PATIENCE_MIN`, its own sidecar counts the call as a timeout. A
+    /// shorter wait is taken to be a deliberate cancellation.
     pub fn leave(&self, waited: Duration) {
         let had_left = self.has_client_left.replace(true);
         if had_left || waited < PATIENCE_MIN {

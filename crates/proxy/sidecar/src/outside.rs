@@ -34,11 +34,12 @@ pub(crate) enum FilesError {
     Key(#[from] rustls::Error),
 }
 
-/// Loads the TLS files of a target. Returns `None` if the target has no CA file, and so uses no
-/// TLS.
+/// Loads the TLS files with which a terminating gateway connects to `target`, a service outside the
+/// mesh. Returns `None` if the service has no CA file, and so uses no TLS.
 ///
-/// If the target has no server name, an instance must have a certificate for its host name. An
-/// instance that is registered by its IP address may then have any certificate from the CA.
+/// If no server name is configured for the service, each instance's certificate is checked against
+/// the host name under which that instance is registered. An instance that is registered by IP
+/// address has no name to check, so any certificate from the CA is accepted for it.
 pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
     let path = |given: &Option<String>| given.as_ref().map(PathBuf::from);
     let files = TlsFiles {

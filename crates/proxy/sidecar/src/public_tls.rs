@@ -9,7 +9,9 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tribune_cert_store::{CertificateStore, Resumption};
 
-/// The operator's certificates, and the state with which clients resume their TLS sessions.
+/// The certificates that an ingress gateway presents to outside clients in preference to its
+/// certificate from the mesh's CA. The operator supplies them as files. This also holds the state
+/// with which those clients resume their TLS sessions.
 pub struct PublicTls {
     store: Arc<CertificateStore>,
     resumption: Resumption,

@@ -26,7 +26,8 @@ pub(crate) struct Route {
     /// The pattern that the `Host` header must match, or an empty string for any host.
     host: String,
     condition: RequestMatch,
-    /// Replaces the matched prefix of the path. If it is empty, the path stays as it is.
+    /// The text that replaces the matched prefix of the request's path. An empty string means that
+    /// the path is not rewritten.
     prefix_rewrite: String,
     retries: Option<Arc<RetryPolicy>>,
     splits: Vec<Split>,
@@ -156,7 +157,9 @@ impl Split {
     }
 }
 
-/// Refuses a request that would match a different route if its application merged repeated slashes.
+/// Refuses a request whose path would match a different route if repeated slashes were merged. The
+/// application that receives the request may treat `//admin` as `/admin`, so a client could
+/// otherwise bypass the route that is meant for `/admin`.
 pub(crate) fn check_slashes(routes: &[Route], head: &Parts) -> Result<(), Refusal> {
     let sent_path = head.uri.path();
     let route_of = |path: &str| routes.iter().position(|route| route.matches(head, path));
@@ -211,7 +214,9 @@ pub(crate) fn choose<'a>(
         if !policies.is_empty() {
             key = with_request(head, |request| hash_key(policies, request, sender.origin));
         }
-        // Header values may contain variables, which are filled in from the unchanged request.
+        // A route can add headers to the request and to the response, and their values may contain
+        // variables that refer to the request. Fill in the variables of both before editing the
+        // request, so that they reflect what the client has sent.
         if let Some(filled) = response_headers.filled(head, sender) {
             response_headers = filled.into();
         }
@@ -239,7 +244,8 @@ fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u
             Some(HashField::Header) => (request.header)(name).pop(),
             Some(HashField::QueryParameter) => request.parameter(name).map(str::to_owned),
             Some(HashField::Cookie) => cookie(request, name),
-            // A policy without a field hashes the client's IP address.
+            // A hash policy in Consul's load balancer settings names either a `Field` of the
+            // request or `SourceIP`. This one has no `Field`, so hash the client's IP address.
             None => Some(client.to_string()),
         };
         if let Some(value) = value {

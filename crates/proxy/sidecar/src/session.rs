@@ -55,7 +55,9 @@ pub(crate) struct Connection {
     counters: Arc<Counters>,
     /// True once the intentions have allowed this connection, or a request on it.
     was_allowed: Cell<bool>,
-    /// The requests that are in progress. The entries of finished ones are removed only later.
+    /// The requests that are in progress, so that a change of the intentions can end them. Finished
+    /// requests are removed only when the vector is full, because scanning it for every new request
+    /// would be slow.
     open_exchanges: RefCell<Vec<Weak<OpenExchange>>>,
     /// Counts this connection towards the listener's limit until it is dropped.
     _counted: Arc<()>,
@@ -67,7 +69,8 @@ struct Current {
     virtual_host: Arc<VirtualHost>,
     intention: Arc<Intention>,
     /// False if `virtual_host` has been removed from the proxy's configuration, for example along
-    /// with a service subset. Open requests may finish, but its routes are out of date.
+    /// with a service subset. Requests that are in progress on the connection may then finish, but
+    /// new ones are refused.
     is_host_planned: bool,
 }
 
@@ -267,7 +270,8 @@ impl Connection {
         let mut plan_changes = self.plan_changes.borrow().clone();
         Box::pin(async move {
             while self.enforce_intentions() == Verdict::Keep {
-                // If the sender is gone, the intentions cannot change again.
+                // An error means that the listener has been dropped, so no new intentions can
+                // arrive. The connection then stays allowed, and this future must never complete.
                 if plan_changes.changed().await.is_err() {
                     pending::<()>().await;
                 }
@@ -311,10 +315,11 @@ impl Connection {
                 is_host_planned: true,
             };
         }
-        // The new configuration does not have the virtual host for which this connection was
-        // opened. If another virtual host serves the same service, check the connection against
-        // that host's intentions. The connection would otherwise count as denied and be closed,
-        // which would cut off the requests that are still running.
+        // A gateway has one virtual host for each TLS server name that it serves, such as one for
+        // each subset of a service. The virtual host for which this connection was opened has been
+        // removed from the configuration. If another one serves the same service, use its
+        // intentions. Otherwise the connection would count as denied and be closed, cutting off
+        // requests that are still running.
         match virtual_hosts.of_service(&earlier.service) {
             Some(other) => Current {
                 virtual_host: earlier,
@@ -571,8 +576,9 @@ impl Exchange for OpenExchange {
 
 impl Drop for OpenExchange {
     fn drop(&mut self) {
-        // An earlier callback may already have called `leave` or `finish`. `CallOutcome` ignores
-        // such repeated calls.
+        // Record how the call has ended, in case that has not happened yet. An HTTP request without
+        // a response status was abandoned by its client. `CallOutcome` counts each call only once,
+        // so it is harmless if the result was already recorded.
         let is_unanswered = self.status.get().is_none();
         if self.connection.is_http && is_unanswered {
             let waited = self.began.elapsed();

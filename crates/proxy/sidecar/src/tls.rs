@@ -79,7 +79,7 @@ impl std::fmt::Debug for WrongPeer {
 /// The result of a test connection to a proxy.
 pub enum Probe {
     Valid,
-    /// The address cannot be reached from here.
+    /// No connection could be opened from this machine to the proxy's address.
     Unreachable,
     /// The remote proxy closed the connection before it presented a certificate.
     Closed,
@@ -277,8 +277,9 @@ pub(crate) struct TargetTls {
     pub lifetimes: LifetimeSource,
 }
 
-/// Installs the certificate for future handshakes. If it differs from the current one, the
-/// connections that are already open stop taking new HTTP requests.
+/// Installs this proxy's certificate for future handshakes. If it differs from the current one,
+/// open connections stop taking new HTTP requests. They will be closed when the old certificate
+/// expires, so traffic must move to new connections before then.
 pub(crate) fn set_own_certificate(own: &OwnCertificate, key: CertifiedKey) {
     let is_unchanged = own
         .0

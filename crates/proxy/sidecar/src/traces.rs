@@ -144,9 +144,10 @@ impl Handler for TracedSession {
         let origin = address.resolve(&head.headers);
         let client = Client {
             address: origin,
-            // Only a trusted peer may dictate whether the request is sampled. At an ingress
-            // gateway, that means a trusted proxy. `origin` differs from the peer's address only if
-            // such a proxy has forwarded the request for another client.
+            // Only a trusted peer may dictate whether the request is traced. A sidecar trusts all
+            // of its peers. An ingress gateway faces the public, so it trusts only a front proxy
+            // that is configured as trusted. Only such a proxy can make `origin`, the original
+            // client's address, differ from `self.client`, the address of the connection's peer.
             is_trusted: !self.role.is_ingress() || origin != self.client,
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };

@@ -40,9 +40,9 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
 /// Returns a "Did you mean" hint for a command that has failed, if its arguments look like a
 /// subcommand, as in `keyring list`.
 ///
-/// Correctly spelled words may also match a shortened command name, or the command of another tool.
-/// Misspelled words are compared only with the full names of Tribune's commands, so that `lb route`
-/// suggests `lb routes`.
+/// The search first looks for a match without typos, and also considers other tools' commands, and
+/// Tribune's commands without their leading words. If that finds nothing, it allows typos, but only
+/// against the full names of Tribune's commands. For example, `lb route` then suggests `lb routes`.
 pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<String> {
     let spelled_right = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
     let whole_names = command_phrases().filter(|phrase| phrase.omitted == 0);
@@ -116,7 +116,9 @@ fn phrases() -> impl Iterator<Item = Phrase> {
     habits.chain(command_phrases())
 }
 
-/// Returns the name of each of Tribune's commands, and every suffix of that name.
+/// Returns the phrases by which a user might try to call each of Tribune's commands: its full name,
+/// and the name without one or more leading words. For example, `acl token list` also yields `token
+/// list` and `list`.
 fn command_phrases() -> impl Iterator<Item = Phrase> {
     COMMANDS.iter().flat_map(|command| {
         (0..command.words().count()).map(move |omitted| {

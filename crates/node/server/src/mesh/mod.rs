@@ -94,7 +94,8 @@ pub(super) enum MeshError {
 }
 
 impl MeshError {
-    /// Decodes the refusal of a server of `datacenter`. Servers send only the message.
+    /// Rebuilds the error with which a server of `datacenter` has refused a call. An error travels
+    /// between servers as plain text, so `NotPrimary` has to be recognised by its wording.
     fn decode(message: String, datacenter: &str) -> MeshError {
         if message.strip_suffix(NOT_PRIMARY) == Some(datacenter) {
             MeshError::NotPrimary(datacenter.to_owned())
@@ -175,8 +176,9 @@ fn not_primary_error(server: &dyn MeshHost) -> MeshError {
     MeshError::NotPrimary(server.mesh().settings.datacenter.clone())
 }
 
-/// Makes one attempt at a call: checks that the mesh is available and that the caller has
-/// permission, and then does the work.
+/// Handles a request about the service mesh, such as writing a configuration entry or signing a
+/// certificate. Fails if the mesh is unavailable or `caller` lacks permission. This function does
+/// not retry.
 async fn carry_out(
     server: &dyn MeshHost,
     call: MeshCall,
@@ -326,9 +328,11 @@ fn store<'a>(
     })
 }
 
-/// Validates a write without storing it. Validation is expensive, so dry runs take the same lock as
-/// real writes. They then run one at a time, and cannot occupy all cores. `Written` lists the
-/// entries that would change.
+/// Validates a write of configuration entries without storing anything. On success, returns
+/// `MeshOutcome::Written` with the keys of the entries that would change.
+///
+/// Validation needs a lot of CPU time, so many dry runs at once could occupy all cores. To make
+/// them run one at a time, this function takes the same lock as real writes.
 async fn dry_run(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,
@@ -439,8 +443,9 @@ async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
         .answer()
         .at;
     let view = server.state();
-    // A follower that lags far behind forwards the consistent read above to the leader, instead of
-    // catching up. Its own state is then too old to return.
+    // The consistent read above normally waits until this server has caught up with the leader. But
+    // a follower that lags far behind lets the leader answer instead, so `view` may still lack
+    // acknowledged writes. In that case, report that this server cannot keep up.
     if view.at() < newest_position {
         return Err(ClusterError::Overloaded);
     }

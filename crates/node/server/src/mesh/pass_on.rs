@@ -43,9 +43,10 @@ pub(super) async fn write(
             return Err(super::not_primary_error(server));
         }
         EntryRoute::Primary => return write_at_primary.await,
-        // The write deletes a configuration entry that the primary never had. Tell the primary
-        // anyway, so that other secondaries with this entry delete it too. The local deletion below
-        // does not depend on the answer.
+        // The write deletes a configuration entry that exists here but not in the primary
+        // datacenter. Other secondaries may have the entry too, for example if the primary has lost
+        // it in a restore. So send the write to the primary anyway, which records the deletion for
+        // the secondaries to replicate. The local deletion below does not depend on the answer.
         EntryRoute::PrimaryAndHere => {
             let _ = timeout(COPY_WAIT_MAX, write_at_primary).await;
         }
@@ -53,19 +54,19 @@ pub(super) async fn write(
         // datacenter and the primary. The entry must be deleted in both. Start with the primary,
         // and if the primary is unreachable, fail without deleting the local entry.
         EntryRoute::PrimaryThenHere => match write_at_primary.await {
-            // Go on to the local deletion even if the primary has refused the write. The primary
-            // refuses to delete an intention that it does not have, but that intention may exist
-            // here. `Refused` carries only a text, so this case cannot be told apart from other
-            // refusals, and all of them are ignored.
+            // The primary refuses to delete an intention that it does not have, but that intention
+            // may exist here and must still be deleted. `Refused` carries only a text, so we cannot
+            // recognise this case, and continue after any refusal. That is safe, because the local
+            // deletion below checks the write and the caller's permissions itself.
             Ok(_) | Err(MeshError::Refused(_)) => {}
             Err(error) => return Err(error),
         },
     }
 
-    // The client wants to delete a configuration entry, and we were going to delete it in this
-    // datacenter too. But replication may have removed it here while we waited for the primary's
-    // answer. With nothing left to delete locally, `current_route` returns `Primary` ("send the
-    // write only to the primary"), and we are done.
+    // The deletion has been sent to the primary datacenter above, and remains to be applied
+    // locally. But replication may have removed the configuration entry here while we waited for
+    // the primary's answer. `current_route` then returns `Primary`, which means that there is
+    // nothing to do locally.
     if current_route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }
@@ -73,8 +74,9 @@ pub(super) async fn write(
     store(server, &permissions, Arc::new(write.clone())).await
 }
 
-/// Sends a write to the primary, and then waits until the change is copied back, so that the
-/// caller's next request sees it.
+/// Sends a write of configuration entries to the primary datacenter. Then waits a limited time
+/// until replication has brought the change to this datacenter, so that the client's next read here
+/// sees it.
 async fn send_to_primary(
     server: &dyn MeshHost,
     write: &EntryWrite,
@@ -121,7 +123,8 @@ async fn with_primary_index(
     mut write: EntryWrite,
     caller: &Caller,
 ) -> Result<EntryWrite, MeshError> {
-    // `cas` is a mutable reference into `write`.
+    // Only a check-and-set write needs translating. Assigning to `*cas` below changes the index
+    // inside `write`.
     let Some((EntryKey { kind, name }, cas)) = write.condition() else {
         return Ok(write);
     };

@@ -64,10 +64,12 @@ pub(super) async fn fetch_and_store_settings(
     Ok(*shared)
 }
 
-/// Lists the operator's CA settings that would be lost if this datacenter became the primary. If
-/// the current primary does not answer, the last stored copy of its settings is used.
+/// Lists the CA settings that would be lost if this datacenter became the primary. For example, if
+/// both datacenters set different values for one setting, only one of the values can survive.
 ///
-/// `is_planned` is true if the primary is reachable and still acts as the primary.
+/// Pass true for `is_planned` if the current primary is reachable and still acts as the primary.
+/// Its settings are then fetched anew. Otherwise, or if the fetch fails, this datacenter's stored
+/// copy of them is used.
 pub(crate) async fn obstacles(
     server: &dyn MeshHost,
     caller: &Caller,
@@ -94,14 +96,14 @@ pub(crate) async fn obstacles(
         Ok(after) => after,
         Err(error) => return vec![error.to_string()],
     };
-    // When this datacenter becomes the primary, it takes its CA settings from `stored_copy`, its
-    // copy of the current primary's settings. Fetching `primary_settings` above normally updates
-    // that copy. This is impossible if a server in either datacenter runs an older version of
-    // Tribune. Detect an outdated copy here, so that the operator can be warned below.
+    // A promoted datacenter inherits its CA settings from `stored_copy`, its copy of the old
+    // primary's settings. Fetching `primary_settings` above normally updates that copy too. But if
+    // a server in either datacenter runs an older version of Tribune, the settings are fetched
+    // without being stored. The copy may then be outdated.
     let cannot_be_inherited = primary_settings != stored_copy;
-    // Warn the operator if the primary's CA settings cannot be taken over when this datacenter
-    // becomes the primary. No warning is needed if this datacenter already uses the same
-    // certificate lifetimes and the same signing rate as the primary.
+    // If the stored copy of the primary's CA settings is outdated, a promotion cannot carry the
+    // current settings over, so warn the operator. No warning is needed if this datacenter already
+    // uses the same certificate lifetimes and signing rate as the primary.
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
@@ -112,9 +114,8 @@ pub(crate) async fn obstacles(
     conflicts
 }
 
-/// Fetches and stores the primary datacenter's CA settings. If the primary runs an older version of
-/// Tribune, this derives the settings from the JSON that its HTTP API shows, and returns them
-/// without storing them.
+/// Fetches the primary datacenter's CA settings, or returns `None` if that fails. If both
+/// datacenters are new enough, this also updates this datacenter's stored copy of the settings.
 async fn ask_primary_for_settings(
     server: &dyn MeshHost,
     primary: &str,
@@ -138,9 +139,10 @@ async fn ask_primary_for_settings(
     Some(SharedSettings {
         has_own_key: !settings.private_key.is_empty(),
         has_own_root: !settings.root_cert.is_empty(),
-        // `CaSettings::shared` fills in the remaining fields. It takes a CA root only to compute
-        // `has_own_key` and `has_own_root`, which are already set above. So it does not matter that
-        // we pass this datacenter's root instead of the primary's.
+        // `CaSettings::shared` supplies all other fields of `SharedSettings`. It expects the root
+        // of the CA that the settings describe, which is the primary's CA. Passing our own root is
+        // harmless, because the root only affects `has_own_key` and `has_own_root`, which are set
+        // above.
         ..settings.shared(config, view.connect().active()?)
     })
 }

@@ -83,8 +83,11 @@ pub fn run(server: Server) -> Task {
     })
 }
 
-/// Updates this datacenter's stored CA roots once. In a secondary datacenter, this then waits until
-/// the CA changes here or in the primary.
+/// In a secondary datacenter, copies the primary's CA roots, and then waits until the CA changes in
+/// either datacenter.
+///
+/// In the primary datacenter, there is nothing to copy or to wait for. The function only makes sure
+/// that a newly promoted primary has a root of its own.
 async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
         // `mesh_ca().primary` holds the CA roots that a secondary datacenter has copied from the
@@ -108,15 +111,17 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
     let token = context.token();
     let link = server.link(&primary_name).await?;
     let trust = link.read(query::trust(), Read::of(&token)).await?;
-    // Ask the primary which datacenters have its active CA root. That only matters for changing
-    // this datacenter's certificate chain, which only the leader does.
+    // Ask the primary which datacenters have received its active CA root. After a promotion, this
+    // datacenter must not sign under the new root while other datacenters cannot verify the
+    // resulting certificates. Only the leader decides when to switch, so followers need not ask.
     let report = if context.is_leader {
         ledger::copy_from_primary(server, &primary_name, &token).await
     } else {
         None
     };
-    // `report` says which datacenters have not received the primary's active CA root yet. If there
-    // is no report, play it safe and assume that at least one datacenter still lacks that root.
+    // `report` says which datacenters have not received the primary's active CA root yet. They
+    // could not verify certificates that we sign under that root. So without a report, assume that
+    // some datacenter still lacks the root.
     let may_be_lagging = report.is_none_or(|report| {
         !report
             .lagging_except(&server.mesh().settings.datacenter)
@@ -199,9 +204,12 @@ impl UpdateInputs {
     }
 }
 
-/// Returns the roots that this secondary must trust and the chain that it must sign with, or `None`
-/// if both are already stored. `may_be_lagging` says whether another datacenter may still lack the
-/// primary's active root.
+/// Returns the CA roots that this secondary datacenter must trust and the certificate chain that it
+/// must sign with, or `None` if both are already stored.
+///
+/// Pass true for `may_be_lagging` if another datacenter may still lack the primary's active root.
+/// If that root comes from a promotion, we then keep our old chain, so that the other datacenter
+/// can still verify our certificates.
 async fn wanted_trust(
     server: &Server,
     primary_name: &str,
@@ -243,15 +251,16 @@ async fn wanted_trust(
         return Ok(reusable);
     }
 
-    // This datacenter needs a new intermediate certificate. Either it has none that works with the
-    // primary's current CA roots, or the validity period of the stored one has not begun yet. Ask
-    // the primary to sign this datacenter's key. Only the leader reaches this point.
+    // Ask the primary for a new intermediate certificate. Either we have none that works with the
+    // primary's current CA roots, or ours is not valid yet because the primary's clock was ahead
+    // when it signed. If that clock has since been corrected, a new certificate is valid at once.
+    // Only the leader reaches this point.
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    // `is_promoted_without_roots` is true if this datacenter is about to become the primary, but
-    // does not have the mesh's CA roots. It would have them if it had copied them from the current
-    // primary, or if it had been the primary itself at some earlier time.
+    // Detect whether this datacenter is about to become the primary without ever having had the
+    // mesh's CA roots. In that case, the `match` below stores the old primary's roots even if the
+    // old primary refuses to sign. Otherwise this datacenter would start a new trust domain.
     let is_promoted_without_roots = view
         .copies()
         .ownership()
@@ -288,14 +297,16 @@ async fn wanted_trust(
     }
 }
 
-/// Checks that this datacenter may adopt the primary's CA roots now.
+/// Checks that this secondary datacenter may start to trust the primary's CA roots.
 ///
-/// The intentions must be replicated first, because proxies start serving once they have
-/// certificates.
+/// The primary's configuration entries, which include the intentions, must be replicated first.
+/// Proxies start serving as soon as they have certificates, and would otherwise do so without the
+/// right intentions.
 ///
-/// A change of trust domain breaks all calls between datacenters. It is refused while any ACL data
-/// or configuration entries here conflict with the primary's, because the primary may then have
-/// been replaced by mistake.
+/// If the primary's trust domain has changed, its cluster may have been replaced with an unrelated
+/// one by mistake. ACL data or configuration entries that conflict with ours are a further sign of
+/// that. The check then fails, because changing the trust domain breaks all calls between
+/// datacenters.
 async fn check_may_adopt_roots(
     server: &Server,
     view: &View,

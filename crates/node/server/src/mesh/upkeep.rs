@@ -22,7 +22,8 @@ use crate::Server;
 /// server is not the leader.
 #[derive(Default)]
 struct RootMaintenance {
-    /// Adds the datacenters of the WAN pool to the CA's list of datacenters.
+    /// Adds the datacenters of the WAN pool to a list that the CA keeps. The CA does not retire a
+    /// root while a listed datacenter may still need it.
     enrollment: Enrollment,
     /// Counts down how much longer each root must stay trusted.
     countdown: Countdown,

@@ -24,12 +24,14 @@ const INBOX_BYTES_MAX: usize = 32 << 20;
 /// size. This limits the number of small messages.
 pub(super) const MESSAGE_FIXED_BYTES: usize = 1 << 10;
 
-/// The kind of messages that a connection carries. The number is sent as the connection's purpose.
+/// The kind of messages that a connection between two servers carries. The dialling server sends
+/// the variant's numeric value in the handshake, to say what the connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Channel {
     Consensus = 1,
-    /// All messages other than Raft's own and offers of snapshots.
+    /// A connection for requests that one server forwards to another, and for any other message
+    /// that is neither a Raft message nor an offer of a snapshot.
     Requests = 2,
 }
 
@@ -46,7 +48,8 @@ pub(super) struct Inbox {
     pub replica: JobSender,
     /// Wakes `process` when a message has been queued.
     delivered: Notify,
-    /// The free bytes for Raft's messages. They are counted apart, so requests cannot use them up.
+    /// Limits the memory of queued Raft messages, with one permit for each byte. Raft has a limit
+    /// of its own so that a flood of forwarded requests cannot keep its messages out of the queue.
     consensus_budget: Arc<Semaphore>,
     /// Limits the memory of queued messages that are not part of Raft, such as forwarded requests.
     /// It has one permit for each byte.
@@ -115,9 +118,9 @@ impl Inbox {
     pub async fn process(&self) {
         loop {
             self.delivered.notified().await;
-            // Take a *turn*: run Raft and the state machine on this thread, to process the queued
-            // messages. If another thread is already running them, this does not wait, and the
-            // messages are processed later.
+            // Run Raft and the state machine on this thread, to process the queued messages. If
+            // another thread is already running them, `take` does not wait. It wakes the server's
+            // main Raft thread, which processes the messages afterwards.
             self.replica.turns.take();
         }
     }

@@ -31,8 +31,10 @@ use super::inbox::Channel;
 use super::peers::Peers;
 use super::snapshot::{SNAPSHOTS, SnapshotTransfers};
 
-/// The maximum number of open connections, counting those of servers and those still in their
-/// handshake. Further connections are closed.
+/// The maximum number of connections that the server port handles at once. This counts connections
+/// from other servers, and any connection that is still in its handshake. Client agents stop
+/// counting after the handshake, because another task then serves them. Further connections are
+/// closed.
 const PORT_CONNECTIONS_MAX: usize = 4096;
 /// The maximum number of open connections from one IP address.
 pub(super) const ADDRESS_CONNECTIONS_MAX: usize = 1024;
@@ -54,7 +56,8 @@ const CONSENSUS: u8 = Channel::Consensus as u8;
 /// forwarded requests.
 const REQUESTS: u8 = Channel::Requests as u8;
 
-/// The connection of a client agent that is waiting for the answer to its first message.
+/// A new connection from a client agent. The agent opens with a greeting or a request for a
+/// certificate, which has been read into `first`. The server has yet to answer that message.
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
     pub stream: Stream,
@@ -188,7 +191,9 @@ impl ServerPort {
                 session.while_allowed(Box::pin(receive)).await
             }
             Work::Snapshots => {
-                // `is_proven` says that the peer has proved that it knows the gossip key.
+                // `is_proven` is false if the peer has not proved that it knows the gossip key,
+                // which only Tribune's first version cannot do. That version sends shorter snapshot
+                // requests, so `serve` needs the flag to know which format to expect.
                 let serve = self.snapshots.serve(&mut stream, is_proven);
                 session.while_allowed(Box::pin(serve)).await
             }

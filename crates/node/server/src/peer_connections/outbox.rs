@@ -59,8 +59,9 @@ impl Outbox {
     pub fn flush(&self) {
         let mut queue = self.queue();
         let written = queue.write();
-        // After an error, also wake the task that runs `send`. Its own write then fails, and it
-        // reports the error.
+        // Wake the task that runs `send` if data is left for it to send, or if the write above has
+        // failed. `flush` cannot return an error, but the task's own write will fail too, and the
+        // task then reports the broken connection.
         if written.is_err() || !queue.is_empty() {
             drop(queue);
             self.has_unsent.notify_one();

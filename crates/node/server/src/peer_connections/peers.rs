@@ -138,9 +138,9 @@ impl Peers {
         for (id, address) in servers {
             let old_peer = old_peers.remove(id);
             // `is_found` is true if the peer was discovered through the gossip pool. We stay
-            // connected to such a peer even if Raft does not need to reach it. Keep the flag even
-            // if the peer's address has changed. `keep_found` later checks the new address against
-            // the gossip pool.
+            // connected to such a peer even if Raft does not list it, because it may yet join the
+            // cluster. Keep the flag even if the peer's address has changed. `keep_found` later
+            // checks the new address against the gossip pool.
             let is_found = old_peer.as_ref().is_some_and(|peer| peer.is_found);
             let at_same_address = old_peer.filter(|peer| peer.address == *address);
             let mut peer = at_same_address.unwrap_or_else(|| Peer::dial(self, *id, address));
@@ -155,11 +155,11 @@ impl Peers {
         // The peers that are still in `old_peers` are not in the new list.
         for (id, mut peer) in old_peers.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // Raft has just removed this peer from its list of servers to connect to, and has
-                // forgotten everything about it. But the peer is still in the gossip pool. Open a
-                // new connection, so that the peer identifies itself again and Raft learns about it
-                // anew. The new `Peer` has `is_listed` set to false, so later calls skip this
-                // branch and do not reconnect again.
+                // Raft has just dropped this peer, and has forgotten everything about it. But the
+                // peer is still in the gossip pool, and may join the cluster again. Raft learns
+                // about a server from the introduction at the start of a connection, so open a new
+                // connection. This happens only once, because `Peer::dial` returns a peer whose
+                // `is_listed` is false.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }
@@ -167,9 +167,9 @@ impl Peers {
         }
     }
 
-    /// Takes the current addresses of the servers in the gossip pool, and disconnects from every
-    /// peer whose address is not among them. Peers that were requested through `keep_listed` stay
-    /// connected.
+    /// Disconnects from the peers that have left the gossip pool. `addresses` holds the addresses
+    /// of the servers that are in the pool. A peer that Raft still needs to reach stays connected,
+    /// even if it has left the pool.
     pub fn keep_found(&self, addresses: &BTreeSet<SocketAddr>) {
         let mut peers = self.by_id();
         for peer in peers.values_mut().filter(|peer| peer.is_found) {
@@ -179,10 +179,11 @@ impl Peers {
         peers.retain(|_, peer| peer.is_listed || peer.is_found);
     }
 
-    /// Records that the server with Raft id `id` was reached at `address`, and keeps connections to
-    /// it. A different server that was known at that address is removed, unless it was requested
-    /// through `keep_listed`. A server that is already known keeps its address, which only
-    /// `keep_listed` changes.
+    /// Records that the server with Raft id `id` has answered at `address`, an address from the
+    /// gossip pool, and keeps connections to that server.
+    ///
+    /// If a different server was known at `address`, it is forgotten, unless Raft still needs to
+    /// reach it. If `id` is already known at another address, that address stays in use.
     pub fn add_found(self: &Arc<Self>, id: u64, address: &str) {
         let mut peers = self.by_id();
         for (known_id, peer) in peers.iter_mut() {
@@ -208,9 +209,10 @@ impl Peers {
 /// Another server, with one connection for each channel. Dropping the `Peer` closes both.
 struct Peer {
     address: String,
-    /// True if the peer was among the servers in the last call to `keep_listed`.
+    /// True if Raft needs to reach this peer, for example because it is a member of the cluster.
     is_listed: bool,
-    /// True if the peer was reached at an address that the gossip pool lists for a server.
+    /// True if the peer was discovered through the gossip pool. This keeps the connections to it
+    /// open even if it is not a member of the cluster yet.
     is_found: bool,
     consensus: Arc<Outbox>,
     requests: Arc<Outbox>,

@@ -47,9 +47,10 @@ pub(super) async fn follow_pool(
             agents,
             is_complete,
         }));
-        // `servers` includes this server, so it normally dials its own address too. Skip that if it
-        // is the only server and TLS is required. A single server can then run without a
-        // certificate that is valid between servers.
+        // The code below dials every server in the gossip pool, without singling out this server's
+        // own address. If TLS is required, even that connection needs a certificate that is valid
+        // between servers. A single server should be able to run without such a certificate, so it
+        // dials nothing.
         let skips_dialling = servers.len() == 1 && peers.access.needs_tls();
         let servers = if skips_dialling {
             BTreeSet::new()

@@ -128,13 +128,13 @@ impl SnapshotTransfers {
             let index = request.try_get_u64_le()?;
             let term = request.try_get_u64_le()?;
             let offset = request.try_get_u64_le()?;
-            // The request's last field is the Raft id of the server that wants the snapshot.
-            // Reading it fails only for a request from Tribune's first version, which lacks that
-            // field. Requests of any other wrong length were rejected above.
+            // Only a server to which we have offered a snapshot may copy one. The last field of the
+            // snapshot request is the Raft id of the server that is asking.
             let may_copy = match request.try_get_u64_le() {
                 Ok(requester) => self.access.snapshot_readers().contains(&requester),
-                // A request in the first version of the protocol has no Raft id. Allow it if this
-                // server has offered a snapshot to any server.
+                // Tribune's first version sends no Raft id, so we cannot tell which server is
+                // asking for the snapshot. Let it copy the snapshot as long as we have offered one
+                // to any server.
                 Err(_) => !self.access.snapshot_readers().is_empty(),
             };
             let read = move |disk: &mut dyn Disk| {
@@ -242,8 +242,9 @@ impl SnapshotTransfers {
         for number in [index, term, offset, self.raft_id] {
             request.put_u64_le(number);
         }
-        // A server that speaks the first version of the protocol does not expect the Raft id at the
-        // end of the request.
+        // `is_proven` is false if the other server could not prove that it knows the gossip key,
+        // which means that it runs Tribune's first version. That version does not expect our Raft
+        // id at the end of the request, so cut the id off.
         request.truncate(request_bytes(*is_proven));
 
         let exchange = async {

@@ -7,10 +7,12 @@ use tribune_state::catalog::{CatalogBody, ServiceRead};
 use tribune_state::prepared_query::execute::{Execution, QueryTarget, ServiceQuery, selects};
 use tribune_state::{Body, Index, query};
 
-/// Why a prepared query is run, which determines the order of its instances and when it fails over.
+/// Who runs a prepared query: a client that asks once, a watch, or a mesh proxy. Only a client that
+/// asks once gets the instances shuffled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A single lookup. Instances that are equally near are returned in random order.
+    /// A client runs the query once, through HTTP or DNS, instead of watching it. The instances are
+    /// shuffled, to spread clients over them.
     Lookup,
     /// A watch. Instances are not shuffled, because every new order would look like a changed
     /// result.

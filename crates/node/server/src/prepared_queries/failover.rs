@@ -24,9 +24,12 @@ const NEXT_AFTER: Duration = Duration::from_millis(800);
 /// The time limit for a whole failover. DNS resolvers give up after five seconds.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// Asks the failover targets in order, until one has instances that can serve requests. If none
-/// has, returns the instances with the lowest `FailoverRank`, such as drained ones before failing
-/// ones. If no target has any instances, returns the last answer.
+/// Runs a prepared query against its failover targets in order, until one of them has instances
+/// that can serve requests. `best` is the result from this datacenter.
+///
+/// If no target has such instances, returns the least bad ones according to `FailoverRank`. For
+/// example, instances that an operator is taking out of service are preferred to failing ones. If
+/// no target has any instances, returns the empty result that arrived last.
 pub(super) async fn fail_over(
     server: &LocalServer<'_>,
     query: &ServiceQuery,

@@ -24,7 +24,8 @@ use self::candidate::{Purpose, candidate};
 use self::failover::fail_over;
 use crate::datacenter_admin::LocalServer;
 
-/// Carries out one of the `ServerCall::Execute*` calls.
+/// Runs a prepared query for an HTTP request, a DNS lookup, a watch or a mesh proxy. `call` must be
+/// one of the `ServerCall::Execute*` variants.
 pub(crate) async fn call(
     server: &LocalServer<'_>,
     call: ServerCall,

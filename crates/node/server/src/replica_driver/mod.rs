@@ -281,7 +281,9 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         if published.events.contains(&Event::Restored) {
             tracing::info!("restored a backup");
         }
-        // A withdrawn cluster is in standby, and hides its servers from Consul's agents.
+        // In the mode `Withdrawn`, the cluster refuses writes and hides its servers from Consul's
+        // agents, so that those agents talk only to Consul's own servers. Detect the switch to this
+        // mode, at which all blocking queries are woken below.
         let is_withdrawn = |view: &View| view.mode() == Some(Mode::Withdrawn);
         let has_just_withdrawn = is_withdrawn(&published.view) && !is_withdrawn(&previous);
 
@@ -340,8 +342,11 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         });
     }
 
-    /// Writes a snapshot on a new thread, which reports the result as a job. Returns the result at
-    /// once if there is no disk, or if the thread cannot be started.
+    /// Writes a snapshot on a new thread and returns `None`. That thread later queues a message
+    /// that tells the Raft core whether the write has succeeded.
+    ///
+    /// If no thread runs, this function returns that message itself. The message reports success if
+    /// the server has no disk and so nothing to write, and failure if the thread cannot be started.
     fn start_snapshot(&self, order: SnapshotOrder) -> Option<Input> {
         let index = order.index;
         let Some((disk, _)) = &self.disk else {

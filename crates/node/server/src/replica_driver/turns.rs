@@ -16,9 +16,10 @@ use crate::fatal_errors::ServerFailure;
 
 /// How long the disk thread may be busy with one job before it counts as stalled.
 ///
-/// When a client's write is queued, the disk thread is normally the one that is woken to pass it to
-/// Raft. If the disk thread is stalled, that would delay sending the write to the followers. So
-/// during a stall, each new write also wakes the server's main Raft thread.
+/// A client's write has to be appended to the log by the disk thread anyway. To save waking a
+/// second thread, the disk thread normally also passes the write to Raft. But a stalled disk would
+/// then delay sending the write to the followers. So during a stall, each new write also wakes the
+/// server's main Raft thread.
 ///
 /// No timer detects the stall. A write that was queued before the limit was reached waits until the
 /// next message or Raft tick wakes a thread.
@@ -43,8 +44,9 @@ pub(crate) struct Turns {
 
 #[derive(Default)]
 struct DiskActivity {
-    /// True if the disk thread was asked to process the replica's queued jobs, and has not started
-    /// yet.
+    /// True if the disk thread has been woken to pass clients' queued writes to Raft, and has not
+    /// started yet. The disk thread gets this task because it must append those writes to the log
+    /// anyway.
     is_asked: bool,
     /// When the disk thread began its current disk job, or `None` if it has none.
     busy_since: Option<Instant>,
@@ -52,7 +54,8 @@ struct DiskActivity {
 
 #[derive(Default)]
 struct State {
-    /// The replica. It is present only while `Turns::run` runs.
+    /// The object that runs Raft and the state machine. `Turns::run` stores it here when the server
+    /// starts, and drops it when the server stops. Before and after that, this is `None`.
     driver: Option<Box<dyn TurnRunner>>,
     /// The result with which the replica has stopped. Once this is set, no thread runs the replica
     /// again.

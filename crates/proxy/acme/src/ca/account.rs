@@ -78,10 +78,10 @@ pub(crate) async fn open(
             }
         }
     }
-    // The caller passes `index`, the modify index of the account's KV key, to `forget` if the CA
-    // turns out not to know the account. If a new email address was stored above, `index` is
-    // already outdated, and `forget` will then not delete the account. That is harmless, because
-    // the next attempt to order a certificate reads the current index.
+    // Return the modify index of the account's KV key too. If the CA turns out not to know the
+    // account, the caller deletes that key with a check-and-set on this index. Storing a new email
+    // address above changes the key's index, so the deletion then does nothing. That is harmless,
+    // because the next attempt to order a certificate reads the current index.
     Ok(Versioned {
         value: account,
         index,

@@ -148,8 +148,9 @@ pub(crate) async fn request_validation(
     kind: ChallengeKind,
 ) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
-    // `challenge` has already fetched the authorization and reported any error. `order` keeps the
-    // result, so this sends no request.
+    // The caller has already fetched this authorization through this module's function `challenge`,
+    // and would have stopped on an error. So no error needs reporting here. `order` has cached the
+    // authorization, so this sends no request.
     let Some(Ok(mut authorization)) = authorizations.next().await else {
         return Ok(());
     };

@@ -40,7 +40,8 @@ pub(crate) struct HeldKey {
     task: JoinHandle<()>,
 }
 
-/// The result of the last attempt to renew the session of a `HeldKey`, and to make sure that its KV
+/// A `HeldKey` is a KV key that is tied to a session, so that it disappears when this load balancer
+/// stops. This is the result of the last attempt to renew that session and to make sure that the
 /// key exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyStatus {
@@ -128,7 +129,9 @@ impl Drop for HeldKey {
     }
 }
 
-/// The background task of a `HeldKey`, which renews the session and writes the key.
+/// The background task of a `HeldKey`, a KV key that exists only while this load balancer runs. The
+/// task writes the key under a session, and keeps renewing that session so that the servers do not
+/// delete the key.
 struct Holder {
     cluster: Cluster,
     folder: String,

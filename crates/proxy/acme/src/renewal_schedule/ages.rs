@@ -13,14 +13,16 @@ pub(crate) struct Ages {
     elapsed_ms: u64,
 }
 
-/// When this balancer first saw a host name's `NameRecord` with the KV modify index `index`.
+/// When this load balancer first saw the current version of a host name's `NameRecord`, which tells
+/// how long the record has been unchanged. `index`, the KV modify index, identifies that version.
 struct FirstSeen {
     index: u64,
     at_ms: u64,
 }
 
 impl Ages {
-    /// Notes the time for each host name whose record in `snapshot` is new or has changed.
+    /// Remembers when this load balancer first saw the current version of each host name's
+    /// `NameRecord` in `snapshot`, so that `age_ms` can tell how long a record has been unchanged.
     /// `elapsed_ms` is the current time on a monotonic clock.
     pub fn observe(&mut self, snapshot: &Snapshot, elapsed_ms: u64) {
         self.elapsed_ms = elapsed_ms;
@@ -41,9 +43,11 @@ impl Ages {
         }
     }
 
-    /// Returns how long the `NameRecord` (the certificate state in the KV store) of the host name
-    /// `name` had been unchanged when `observe` was last called. Returns 0 if the name had no
-    /// `NameRecord`.
+    /// Returns how long this load balancer has seen the KV record of the host name `name` stay
+    /// unchanged, as of the last snapshot passed to `observe`. Returns 0 if the name has no record.
+    ///
+    /// Retries and deletions are timed with this age, because the timestamps inside a record may
+    /// come from a wrong clock.
     pub fn age_ms(&self, name: &str) -> u64 {
         self.first_seen
             .get(name)

@@ -13,9 +13,12 @@ use super::units::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
 use crate::error::AcmeError;
 use crate::records::ChallengeKind;
 
-/// The pauses after successive refusals. The CA allows five failed validations of a name per hour,
-/// and one per day indefinitely. The first pause is short, because the next attempt uses the other
-/// challenge type.
+/// The pauses after successive certificate orders that the CA has refused for one host name.
+///
+/// Let's Encrypt allows five failed validations of a name per hour. It also blocks a name that
+/// keeps failing more than once a day for a long time, so the pauses grow to one day. The first
+/// pause is short, because the second attempt switches between HTTP-01 and TLS-ALPN-01, and so may
+/// well succeed.
 const REFUSAL_PAUSES_MS: &[u64] = &[
     3 * SECOND_MS,
     2 * MINUTE_MS,
@@ -58,8 +61,9 @@ pub(crate) struct NameRecord {
     pub has_lost_key: bool,
     /// The number of attempts that the CA has refused. Refusals count against its rate limits.
     pub refusals: usize,
-    /// The number of attempts that the CA has neither granted nor refused, including the attempt in
-    /// progress. A refusal resets this count.
+    /// The number of consecutive attempts to order a certificate that got no decision from the CA,
+    /// for example because it was unreachable. An attempt is counted as soon as it starts. The
+    /// count returns to 0 when the CA issues or refuses the certificate.
     pub outages: usize,
     pub last_attempt_ms: u64,
     /// The point in time at which the pause after the last attempt ends, in milliseconds since
@@ -68,7 +72,9 @@ pub(crate) struct NameRecord {
     /// The error of the last failed attempt, for display to operators. It stays empty until a
     /// failure causes a pause longer than `QUICK_PAUSE_MS_MAX`.
     pub error: String,
-    /// The challenge type that has worked last, or that is to be tried next.
+    /// The ACME challenge type that the next certificate order tries first. After a successful
+    /// order, this is the type that worked. After a failed validation, it is a different type from
+    /// the one that failed.
     pub challenge: Option<ChallengeKind>,
     pub validations: FailedValidations,
 }
@@ -123,9 +129,10 @@ impl NameRecord {
                 self.outages = 0;
                 pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
             }
-            // Any other error counts as an outage of the CA. The pause depends on the number of
-            // outages before this one. The method `begin` counts every attempt in `outages` as soon
-            // as the attempt starts, so subtract 1.
+            // Any other error counts as an outage of the CA, and the pause depends on the number of
+            // earlier outages. `self.outages` already includes the current attempt, so subtract 1.
+            // The attempt was counted when it began, so that restarting the load balancer midway
+            // cannot skip the backoff.
             _ => pause_after_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
         };
         let mut pause_ms = backoff_ms.max(attempt.retry_after_ms);
@@ -165,7 +172,8 @@ impl NameRecord {
     /// Returns the allowed challenge types in the order in which to try them for this name.
     pub fn order_challenges(&self, allowed: &[ChallengeKind]) -> Vec<ChallengeKind> {
         let mut challenges = allowed.to_vec();
-        // `false` sorts first, so the type in `self.challenge` moves to the front.
+        // `self.challenge` is the type that is most likely to work, judging by earlier orders. Move
+        // it to the front: its sort key is `false`, which sorts first.
         challenges.order_by_key(|kind| Some(*kind) != self.challenge);
         challenges
     }

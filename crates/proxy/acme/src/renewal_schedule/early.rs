@@ -18,18 +18,18 @@ use crate::records::ChallengeKind;
 /// the debt here. The debt is measured as the time that the bucket needs to drain, and each failure
 /// adds this much.
 const DEBT_PER_FAILURE_MS: u64 = 12 * MINUTE_MS;
-/// The capacity of the leaky bucket with which the CA limits the failed validations of one host
-/// name. The bucket holds five failures. Its level is measured as the time that it needs to drain,
-/// so the capacity is a time too.
+/// The CA allows a host name a burst of five failed validations, and then forgives one failure
+/// every `DEBT_PER_FAILURE_MS`. We track the failures as a "debt": the time until all of them are
+/// forgiven. This is the largest debt that the CA allows.
 const DEBT_MS_MAX: u64 = 5 * DEBT_PER_FAILURE_MS;
 /// After a failed validation, a client's TLS handshake for the host name may trigger a new
 /// certificate order, but only after one of these pauses. The pause grows with the number of recent
 /// failures that still count against the CA's rate limit.
 const VISIT_PAUSES_MS: [u64; 4] = [3 * SECOND_MS, 3 * SECOND_MS, 20 * SECOND_MS, MINUTE_MS];
-/// After a failed certificate order, a client's TLS handshake for the host name can trigger a new
-/// order within seconds. Once the CA has refused more orders than this for the name, a handshake
-/// triggers a new order only if `LATE_VISIT_PAUSE_MS` has passed since the last failure. If clients
-/// connect constantly, it takes about a day to get this many refusals.
+/// A client's TLS handshake for a host name suggests that the CA can reach the name too, so it can
+/// trigger a quick retry of a failed certificate order. Once the CA has refused more orders than
+/// this for the name, such a retry must wait for `LATE_VISIT_PAUSE_MS` after the last failure. The
+/// CA allows five failures per hour, so reaching this number takes at least about a day.
 const FREQUENT_REFUSALS_MAX: usize = 120;
 const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
 /// Once the CA has refused more certificate orders than this for a host name, clients' TLS
@@ -50,8 +50,9 @@ pub(crate) struct FailedValidations {
     /// rate limit.
     #[serde(rename = "ForgivenMs")]
     forgiven_at_ms: u64,
-    /// Which of the ports 80 and 443 the load balancer was listening on when the CA failed to
-    /// validate the host name.
+    /// The ports, out of 80 and 443, on which the load balancer was already listening when the CA
+    /// failed to validate the host name. If the balancer later listens on a port that is not in
+    /// this set, the CA may succeed there, so the certificate order is retried early.
     ports: BTreeSet<u16>,
     /// Details of the last attempt if it ended with a failed validation, and `None` otherwise.
     last: Option<LastFailure>,
@@ -63,20 +64,25 @@ struct LastFailure {
     /// When the CA allows the next validation.
     #[serde(rename = "AllowedMs")]
     allowed_at_ms: u64,
-    /// The earliest time at which a client's TLS handshake may trigger a new certificate order, or
-    /// `None` if the host name has failed too often for that.
+    /// A client's TLS handshake for the host name suggests that the CA can reach the name too, so
+    /// it triggers a retry of the failed certificate order. This is the earliest time for such a
+    /// retry. It is `None` if the CA has refused so many orders that handshakes trigger no more.
     #[serde(rename = "VisitMs")]
     visit_at_ms: Option<u64>,
-    /// True if the failed attempt was itself a retry ahead of the normal backoff.
+    /// True if the failed certificate order had been started before its backoff ended, because a
+    /// new listener or a client's connection suggested that the CA could reach the load balancer.
     was_early: bool,
 }
 
-/// A balancer's local observations that suggest that the CA can reach a name now.
+/// Signs that the CA can connect to this load balancer under a host name, although an earlier
+/// validation has failed: a new listener on port 80 or 443, or a client that got through. Either is
+/// a reason to order the certificate again before the backoff ends.
 #[derive(Clone, Copy)]
 pub(crate) struct ReachabilityHints<'a> {
     /// The ports of the balancer's HTTP and HTTPS listeners.
     pub ports: &'a BTreeSet<u16>,
-    /// True if a client has asked for the certificate since the last attempt.
+    /// True if any TLS client has connected to this load balancer under the host name since the
+    /// last attempt to order the name's certificate.
     pub is_visited: bool,
 }
 
@@ -89,8 +95,9 @@ pub(crate) struct EarlyRetry {
     /// listening on it, or because a client has connected to it. With `None`, the retry avoids the
     /// type that failed in the last attempt.
     pub challenge: Option<ChallengeKind>,
-    /// The retry is rate-limited as an order of this kind, which has a higher limit than
-    /// [`OrderKind::Retry`].
+    /// Selects the rate limit for repeating the failed certificate order early. There are signs
+    /// that the order will succeed this time, so it gets a more generous limit than
+    /// [`OrderKind::Retry`], which is for orders that will probably fail again.
     pub order_kind: OrderKind,
 }
 
@@ -98,7 +105,8 @@ pub(crate) struct EarlyRetry {
 pub(crate) struct AttemptContext<'a> {
     /// The ports on which the load balancer was listening when it tried to order the certificate.
     pub ports: &'a BTreeSet<u16>,
-    /// True if the attempt was a retry ahead of the normal backoff.
+    /// True if this certificate order was started before the backoff from an earlier failure had
+    /// ended, because there were signs that the CA could reach the load balancer.
     pub was_early: bool,
     /// The pause that the CA has asked for, or 0.
     pub retry_after_ms: u64,
@@ -128,19 +136,20 @@ impl FailedValidations {
         let allowed_at_ms = now_ms + rate_limit_wait_ms.max(attempt.retry_after_ms);
         // The CA has just failed to validate the host name, which it does by connecting to port 80
         // or 443. If the load balancer has not listened on both ports yet, the operator may fix
-        // this by adding a listener. We then want to order again at once, but the CA allows only a
-        // few failed validations per hour. So keep one attempt in reserve. Retries that are
-        // triggered by a client's TLS handshake must not use it.
+        // this by adding a listener, and we then want to order again at once. But the CA allows
+        // only a few failed validations per hour, and the retries that clients trigger by
+        // connecting could use them all up. So reserve one validation for the order that follows a
+        // new listener.
         let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
         let reserved_failures = u64::from(has_untried_port);
         let reserve_kept_at_ms =
             now_ms + wait_for_room_ms(debt_ms, next_failure + reserved_failures);
-        // A client's TLS handshake can trigger a retry of the failed certificate order. Compute the
-        // earliest time for that, which is the latest of three times:
+        // A client's TLS handshake can trigger a retry of the failed certificate order. The
+        // earliest time for that retry is the latest of these:
         // - the end of `pause_ms`, the minimum pause after a failure;
         // - `allowed_at_ms`, when the CA allows another validation;
-        // - `reserve_kept_at_ms`, when another failure would still leave one attempt for a port
-        //   that has not been tried yet.
+        // - `reserve_kept_at_ms`, when the CA's rate limit also has room for any spare validation
+        //   that we keep in case the operator opens port 80 or 443.
         let visit_at_ms = visit_pause_ms(debt_ms, refusals).map(|pause_ms| {
             (now_ms + pause_ms)
                 .max(allowed_at_ms)
@@ -154,8 +163,9 @@ impl FailedValidations {
         allowed_at_ms
     }
 
-    /// Returns true if a client's TLS handshake for this host name can trigger a new certificate
-    /// order before the normal backoff has ended.
+    /// Returns true if the last certificate order failed validation, and a client's TLS handshake
+    /// for the host name would trigger a retry before the backoff ends. Such a handshake suggests
+    /// that the CA can reach the name too.
     pub fn awaits_visit(&self) -> bool {
         self.last
             .as_ref()
@@ -172,10 +182,10 @@ impl FailedValidations {
             return Some(EarlyRetry {
                 at_ms: last.allowed_at_ms,
                 challenge: Some(challenge),
-                // The last certificate order failed, but the load balancer has since started
-                // listening on a new port (80 or 443). Ordering again is as likely to succeed as a
-                // first order. So apply the rate limit for first orders, which allows more orders
-                // than the limit for retries.
+                // The CA validates a host name by connecting to port 80 or 443. Since the last
+                // order failed, the load balancer has opened one of these ports, so the old failure
+                // says nothing about the next order. Tribune throttles retries more strictly than
+                // first orders, so treat this order as a first one.
                 order_kind: OrderKind::First,
             });
         }

@@ -24,9 +24,9 @@ pub(super) const FIRST_ORDERS_MAX: usize = 200;
 /// account has placed fewer orders than this in the last three hours. The limit is below
 /// `FIRST_ORDERS_MAX`, so that these retries leave room for orders that are more likely to succeed.
 pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
-/// A refused certificate order is retried on its regular schedule only while the account has placed
-/// fewer orders than this in the last three hours. These retries are the least important orders, so
-/// they have the lowest limit.
+/// When the backoff after a refused certificate order ends, the order is repeated only if the
+/// account has placed fewer orders than this in the last three hours. Otherwise it waits. Renewals
+/// and first orders have higher limits, so names that keep failing cannot crowd them out.
 pub(super) const RETRY_ORDERS_MAX: usize = 100;
 pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
 pub(super) const NAMES_WINDOW_MS: u64 = 7 * DAY_MS;
@@ -46,7 +46,8 @@ pub(crate) enum OrderKind {
     First,
     /// A repeated order for a host name whose earlier orders the CA has all refused.
     Retry,
-    /// A retry that a client has caused by asking for the certificate.
+    /// A refused certificate order is repeated early, because a client has started a TLS handshake
+    /// for the host name. That suggests that the CA can reach the name too.
     RetryForClient,
 }
 
@@ -87,7 +88,9 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Returns why an order of this kind must wait, or `None` if it may be placed now.
+    /// Returns why and until when a certificate order must wait, or `None` if it may be placed at
+    /// once. `kind` selects the rate limit: renewals have the highest one, followed by first orders
+    /// and then retries.
     pub fn order_delay(&self, kind: OrderKind, now_ms: u64) -> Option<OrderDelay> {
         if is_running(self.paused_until_ms, PAUSE_MS_MAX, now_ms) {
             return Some(OrderDelay {

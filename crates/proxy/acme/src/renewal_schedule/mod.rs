@@ -41,8 +41,9 @@ const KEPT_DAYS: u64 = 30;
 /// new host names get a certificate per week, but names that the CA has refused do not count
 /// against it. The keys of those names could therefore pile up without limit.
 const FAILED_KEPT_DAYS: u64 = 1;
-/// A load balancer deletes the KV keys of a host name only after it has watched the name's record
-/// stay unchanged for this long. This keeps a wrong wall clock from causing an early deletion.
+/// The certificate and the other KV keys of an unused host name are deleted some time after the
+/// certificate expires. A wrong wall clock could make that happen too early. So a load balancer
+/// must also have seen the name's `NameRecord` stay unchanged for this long on its monotonic clock.
 const UNCHANGED_BEFORE_DELETION_MS: u64 = DAY_MS;
 
 /// Everything that a load balancer needs to decide which certificates to order, renew or delete
@@ -208,8 +209,9 @@ fn deletion_time_ms(record: &NameRecord) -> u64 {
     unused_since_ms.saturating_add(kept_days * DAY_MS)
 }
 
-/// Returns the start date of the newest certificate, which is a time that has certainly passed on
-/// the CA's clock.
+/// Returns a time that has certainly passed on the CA's clock: the latest start date among the
+/// certificates of all host names. A certificate that ended before this time has expired for sure,
+/// even if the local clock is wrong.
 fn ca_time_ms(snapshot: &Snapshot) -> u64 {
     let certificates = snapshot
         .names

@@ -113,9 +113,9 @@ impl IssuedCertificate {
             return;
         }
         let offset_ms = u64::from(short_hash(&self.serial)) % window_length_ms;
-        // Compute the earliest and the latest time that we accept for the renewal. Both depend on
-        // the certificate's lifetime. The lifetime here includes any time by which the CA has
-        // backdated the certificate, but these limits need not be exact.
+        // The CA suggests a window for the renewal, but the window may be unreasonable. Compute the
+        // limits to which the renewal time is clamped: not right after the certificate was
+        // received, and not in the last tenth of its lifetime.
         let tenth_of_life_ms = self.not_after_ms.saturating_sub(self.not_before_ms) / 10;
         let latest_ms = self.not_after_ms - tenth_of_life_ms;
         let earliest_ms = self

@@ -178,9 +178,9 @@ impl NewConnection<'_> {
         // TLS. The wait delays protocols in which the server speaks first.
         //
         // If no plain TCP route matches, wait if any TLS route could apply to this listener. If a
-        // plain route does match, ignore the TLS routes that come from service tags and name no
-        // listener. They apply to every listener, so a single service's tag would otherwise delay
-        // all plain routes.
+        // plain route does match, be stricter. A TLS route from a service tag that names no
+        // listener applies to all listeners, so one tag could delay every plain route. Such a TLS
+        // route therefore causes no wait, and the plain route gets the connection instead.
         let expects_tls = if has_plain_route {
             routing.load().table.has_own_tls_routes(listener_name)
         } else {
@@ -299,9 +299,9 @@ impl NewConnection<'_> {
         if from_settings.is_some() || is_for_https {
             return from_settings;
         }
-        // Wait until the routes in service tags have been read from the catalog. `completion`
-        // returns false if that takes too long. Once one wait has timed out, later calls do not
-        // wait at all.
+        // Make this connection wait until the routes in service tags have been read from the
+        // catalog. If that takes too long, `completion` returns false, and the connection gets no
+        // TCP route.
         let is_complete = shared.completion().await;
         if is_complete { find() } else { None }
     }
@@ -404,7 +404,8 @@ impl From<StartError> for Rejection {
 /// How long to wait for a client's first byte before using the plain TCP route. MySQL and SMTP
 /// clients wait for the server to speak first, so this delay must be short.
 const FIRST_BYTE_TIME_MAX: Duration = Duration::from_secs(1);
-/// The argument of `admit_with_tls` if no route would take a connection that does not use TLS.
+/// Tells `admit_with_tls` that there is no plain TCP route to fall back on, so a connection with an
+/// invalid TLS handshake must be refused.
 const NO_PLAIN_ROUTE: Option<Arc<Entry>> = None;
 const WARNING_INTERVAL_S: u64 = 60;
 /// A TLS record with the fatal alert `unrecognized_name`. Source: RFC 8446, section 6.

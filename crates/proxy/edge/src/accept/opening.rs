@@ -24,7 +24,9 @@ pub(super) struct ConnectionStart {
 /// The first message of a TLS handshake.
 pub(super) struct Hello {
     pub accepted: Accepted,
-    /// How many bytes at the start of the received data `accepted` has consumed.
+    /// How many bytes rustls has read from the connection's buffer to parse the ClientHello. They
+    /// must be removed from the buffer before the handshake continues, or rustls would see them
+    /// twice.
     consumed_bytes: usize,
 }
 
@@ -159,6 +161,9 @@ impl ConnectionStart {
 
 /// The first byte of a TLS handshake. Source: RFC 8446, section 5.1.
 const HANDSHAKE_RECORD: u8 = 22;
+/// The messages with which a PostgreSQL client asks for TLS or for GSSAPI encryption before any
+/// handshake, and the one-byte answers with which the proxy accepts or declines.
+///
 /// Source: PostgreSQL 17, "Message Formats", SSLRequest and GSSENCRequest.
 const POSTGRES_TLS_REQUEST: &[u8] = &[0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const POSTGRES_GSS_REQUEST: &[u8] = &[0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];

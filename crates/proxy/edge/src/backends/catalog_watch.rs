@@ -22,7 +22,7 @@ pub struct CatalogWatch {
     recipient: Recipient,
 }
 
-/// Where the results of the query go.
+/// Where a `CatalogWatch` delivers the service instances that its catalog query returns.
 enum Recipient {
     /// The instances that the catalog query returns go to the load balancer's backends, which are
     /// stored in `state`. A backend is the set of instances to which a route sends its traffic.
@@ -64,8 +64,12 @@ impl CatalogWatch {
         }
     }
 
-    /// Returns the nodes whose instances are missing from `rows`. Before [`Self::set_rows`], the
-    /// caller looks these nodes up in the catalog to learn whether they have left the cluster.
+    /// `rows` is a new result of the catalog query. Returns the nodes that are not in it, although
+    /// the load balancer still sends requests to instances on them.
+    ///
+    /// The balancer may keep using such instances for a while, in case their agents are only
+    /// restarting. That would be wrong for a node that has left the cluster. So the caller looks
+    /// these nodes up in the catalog, and passes those that have left to [`Self::set_rows`].
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         match &self.recipient {
             Recipient::Backends { .. } => self
@@ -96,7 +100,8 @@ impl CatalogWatch {
         }
     }
 
-    /// Gives the rows to the backends. Returns false if none of them needs this watch anymore.
+    /// Makes `rows`, the latest result of this watch's catalog query, the list of instances for
+    /// every backend that uses the query. Returns false if no backend uses the query anymore.
     fn set_on_backends(&self, rows: Rows) -> bool {
         self.update(|backends| backends.set_followed(&self.source, rows))
             .is_some()

@@ -54,8 +54,9 @@ struct FamilyKey {
     is_tcp: bool,
     is_http2: bool,
     security: Security,
-    /// The name to send in the TLS handshake and to expect in the instance's certificate. It is set
-    /// only if the balancer has no `instance_server_name`.
+    /// The TLS server name that a service tag sets with `host=NAME`. It is sent in the handshake
+    /// and expected in the instance's certificate. This is `None` if no tag sets a name, or if the
+    /// balancer's setting `instance_server_name` overrides the tag.
     tagged_server_name: Option<String>,
     proxy_protocol: Option<ProxyProtocol>,
     /// True for a server outside the catalog, such as an authentication server. The load balancer's
@@ -361,9 +362,10 @@ impl FamilyKey {
 /// Returns the TLS server name from Fabio's tag option `host=NAME`, which sets both the `Host`
 /// header and the name that the instance must have in TLS.
 fn tagged_name(key: &BackendKey) -> Option<String> {
-    // A fixed `Host` header sets the TLS server name only for a route that is defined in service
-    // tags, which is what `Subset::Declared` indicates. For a route from the configuration file, a
-    // fixed `Host` header has no effect on TLS.
+    // Fabio's tag option `host=NAME` sets the TLS server name as well as the `Host` header. We copy
+    // that behaviour only for routes from service tags (`Subset::Declared`), which may have been
+    // written for Fabio. For a route from the configuration file, a fixed `Host` header has no
+    // effect on TLS.
     let (Subset::Declared(_), HostHeader::Fixed(fixed)) = (&key.subset, &key.host) else {
         return None;
     };

@@ -51,7 +51,9 @@ pub(crate) struct Backends {
     /// The factory for backends. It lets backends with the same connection settings share their
     /// connection pools.
     families: Families,
-    /// The backends, by their key and by whether they carry TCP connections instead of requests.
+    /// All backends, which are the sets of instances to which routes send traffic. The `BackendKey`
+    /// names a service and selects some of its instances. The `bool` is true for TCP routes, which
+    /// need a separate backend because they connect to instances differently from HTTP routes.
     slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
     /// The backend for `service = "*"`, where the host of each request selects the service.
     by_host: Arc<Slot>,
@@ -65,7 +67,8 @@ pub(crate) struct Backends {
     /// The catalog queries that backends need in order to find their instances, but that have not
     /// been started yet.
     new_sources: VecDeque<Source>,
-    /// Wakes the task that waits for the next `CatalogWatch`.
+    /// Wakes the task that starts catalog queries, when a backend needs a new query to find its
+    /// instances.
     watch_waker: Option<Waker>,
     /// The services whose backends need a new list of instances. Each service maps to its backends
     /// that were just removed, so that the remaining ones can inherit per-instance state such as
@@ -205,7 +208,8 @@ impl Backends {
         self.declared.keys().cloned().collect()
     }
 
-    /// Returns the instances, across all services, that the route table excludes for their tags.
+    /// Returns the instances, across all services, that get no traffic because the route
+    /// definitions in their service tags cannot be used.
     pub fn left_out_rows<'a>(&'a self, table: &'a Table) -> Vec<LeftOutRow<'a>> {
         self.declared
             .iter()
@@ -356,8 +360,12 @@ impl Backends {
         }
     }
 
-    /// Gives each backend of `service` its current instances. `removed` holds the backends that
-    /// were just removed, whose per-instance state the remaining ones may inherit.
+    /// Updates the list of instances in each backend of `service`.
+    ///
+    /// `removed` holds the service's backends that were just removed. The remaining backends take
+    /// over what those had recorded about each instance, such as its request counters and whether
+    /// it is ejected for failing. Otherwise a change of routes would send traffic to a failing
+    /// instance again.
     fn fill_service(&self, service: &str, removed: &[Arc<Slot>], table: &Table) {
         // Backends that use the same connection settings and port share the state of each instance,
         // such as its counters and whether it is ejected.
@@ -378,19 +386,18 @@ impl Backends {
         }
 
         let declared_rows = self.declared.get(service);
-        // The instances whose tags define a route to each backend.
+        // A service tag can define a route, and an instance that carries the tag belongs to the
+        // backend of that route. Build a map from each such backend to its instances, with which
+        // the loop below fills the backends.
         let declaring_by_backend = match declared_rows {
             Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
             None => HashMap::new(),
         };
         for slot in self.slots_of(service) {
-            // Find the catalog entries from which this backend gets its instances. They come from
-            // the backend's own catalog query if it has one, and otherwise from `declared_rows`,
-            // the instances whose service tags define routes.
-            //
-            // A backend needs both if a service tag defines its route and it calls the service
-            // through the mesh. Its own query then lists the sidecar proxies. `tagged` below
-            // selects the proxies of the instances that carry the tag.
+            // Find the catalog entries that hold the addresses to which this backend connects. Most
+            // backends have a catalog query of their own for that. A backend whose route is defined
+            // by a service tag normally has no query, and uses `declared_rows`, the instances that
+            // were read along with the tags.
             let rows = match self.source_of(slot) {
                 Some(source) => self
                     .followed
@@ -411,11 +418,10 @@ impl Backends {
                 }),
                 _ => None,
             };
-            // A backend is the set of service instances to which a route sends requests.
-            // `rows.follow` rebuilds that set from the latest catalog entries. An instance that was
-            // already in the set keeps its state, such as its count of failures. An instance can
-            // belong to several backends, so `selection.share` makes them all use the same counters
-            // for it.
+            // Rebuild the backend's list of instances (its `Selection`) from the latest catalog
+            // entries in `rows`. An instance that was already in the list keeps its request and
+            // failure counters. An instance can belong to several backends, so `share` then makes
+            // those backends use the same counters for it.
             let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
             selection.share(
                 shared_targets

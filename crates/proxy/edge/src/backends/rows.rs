@@ -45,7 +45,8 @@ struct TaggedRow {
 /// to it.
 pub(super) struct TaggedInstances<'a> {
     pub instances: &'a [&'a CheckServiceNode],
-    /// All catalog rows of the service, of which `instances` is a subset.
+    /// The catalog result from which `instances` were picked. It also says which nodes have left
+    /// the cluster, and whether the load balancer may read the service at all.
     pub among: &'a Rows,
 }
 
@@ -64,7 +65,9 @@ impl SharedRow {
             checks,
         } = &mut row;
         let tags = service.tags.take().unwrap_or_default().into_boxed_slice();
-        // Of the metadata, keep only the panic threshold.
+        // Drop the fields that the load balancer never reads. That saves memory, and a change to
+        // one of them does not make the instance look changed. The only service metadata that the
+        // balancer reads is the key `PANIC_THRESHOLD`.
         let threshold = service
             .meta
             .take()
@@ -97,7 +100,8 @@ impl SharedRow {
         SharedRow(Arc::new(TaggedRow { row, tags }))
     }
 
-    /// Returns the catalog row, from which the service tags have been removed.
+    /// Returns the instance's catalog entry. Its `service.tags` is always `None`, because the tags
+    /// are stored separately to make the entry cheap to copy.
     pub fn row(&self) -> &CheckServiceNode {
         &self.0.row
     }
@@ -120,7 +124,8 @@ impl Rows {
         }
     }
 
-    /// Returns the empty rows of a service that the balancer's ACL token may not read.
+    /// Returns a list without instances, marked to say that the load balancer's ACL token may not
+    /// read the service.
     pub fn hidden() -> Rows {
         Rows {
             is_hidden: true,
@@ -185,11 +190,10 @@ impl Rows {
     /// requests, and an instance joins it through its service tags. `declarations` is the result of
     /// [`Rows::declarations`].
     ///
-    /// Some critical instances are left out. If a backend has healthy instances, its routes and
-    /// their access rules are built from the tags of those instances alone. Stricter rules in a
-    /// critical instance's tags are then not enforced. Yet that instance can get requests if too
-    /// few instances are healthy (the panic threshold). So it is included only if a healthy
-    /// instance's tags define the same routes as its own.
+    /// If a backend has healthy instances, only their tags determine its routes and access rules. A
+    /// critical instance with other tags may ask for stricter rules, which are not enforced. That
+    /// instance must not get requests, not even as a last resort when too few instances are
+    /// healthy. So it is left out of the backend wherever it could be used as such a last resort.
     pub fn by_backend<'a>(
         &'a self,
         service: &str,
@@ -198,21 +202,21 @@ impl Rows {
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.tagged_rows().zip(declarations);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
-        // Collect the backends (the sets of instances behind routes) that have a healthy instance.
-        // `keys` names the backends to which an instance's service tags assign it. `is_down` is
-        // false if this instance is healthy, or if a healthy instance defines the same routes, even
-        // with differently spelled tags.
+        // Collect the backends that have at least one healthy instance. Only those backends may
+        // have critical instances excluded below. `keys` names the backends to which an instance's
+        // service tags assign it, and `is_down` is false if some healthy instance defines the same
+        // routes as those tags.
         for (tagged, keys) in rows.clone() {
             if !table.is_down(service, &tagged.tags) {
                 healthy_backends.extend(keys.iter());
             }
         }
         let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
-        // `may_panic` says whether critical instances can get requests. That happens if the service
-        // sets a panic threshold, and its share of healthy instances falls below it. A mesh service
-        // may set the threshold in the registrations of its sidecar proxies, which are not in
-        // `self.rows`. To be safe, assume that critical instances of a mesh service can always get
-        // requests.
+        // A critical instance whose access rules are not enforced is excluded below, but only if it
+        // could get requests at all. It could if the service sets a panic threshold: a share of
+        // healthy instances below which unhealthy ones are used too. A mesh service may set that
+        // threshold on its sidecar proxies, which we cannot see here. So assume that every mesh
+        // service has one.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
@@ -304,7 +308,9 @@ fn serves(member: &CheckServiceNode, instances: &[(&str, &str)]) -> bool {
         &member.service.proxy.destination_service_id
     };
     let wanted = (&*member.node.node, &**id);
-    // An empty id sorts first, so for that id the search finds the node's first instance.
+    // Binary search for the instance. `id` is empty for a sidecar proxy that names no destination
+    // instance, and such a proxy matches any instance on its node. An empty id sorts first, so the
+    // search then finds the node's first instance.
     let position = instances.partition_point(|instance| *instance < wanted);
     let Some((node, instance_id)) = instances.get(position) else {
         return false;

@@ -53,9 +53,10 @@ impl Source {
     }
 }
 
-/// A catalog query that is needed, but for which no `CatalogWatch` has been created yet.
+/// Asks for a new `CatalogWatch`, which runs a catalog query to keep the load balancer's list of a
+/// service's instances up to date.
 pub(crate) enum CatalogWatchRequest {
-    /// A query for the backends of routes.
+    /// A catalog query for the instances of a service that a route names explicitly.
     Backends {
         source: Source,
         /// Carries no messages. Its sender is dropped when no backend needs the query anymore.
@@ -65,7 +66,8 @@ pub(crate) enum CatalogWatchRequest {
     /// This is used with the setting `service = "*"`.
     Host {
         source: Source,
-        /// Receives the results of the query.
+        /// The service's list of instances, which is updated with each result of the catalog query
+        /// `source`.
         instances: Instances,
     },
 }

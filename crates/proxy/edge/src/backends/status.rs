@@ -13,7 +13,8 @@ use tribune_sorted::SortedMap;
 
 use super::{LeftOutRow, Slot};
 
-/// The status of one service, merged from all backends that use the service.
+/// The status report for one service. Different routes may select different sets of the service's
+/// instances (backends), and the report merges these sets into one list.
 #[derive(Default)]
 struct Report {
     /// The filters with which the backends select instances. An empty string means no filter.
@@ -21,7 +22,9 @@ struct Report {
     instances: Vec<BalancedInstance>,
     /// The index of each instance in `instances`, by node name and service id.
     positions: HashMap<(String, String), usize>,
-    /// The counters that are already included in the totals.
+    /// Identifies the request and error counters that have already been added to the figures in
+    /// `instances`. Several backends can share one instance's counters, which must be added only
+    /// once.
     counted: HashSet<CountersId>,
 }
 
@@ -138,7 +141,9 @@ impl Report {
         }
     }
 
-    /// Lists an instance, or merges it into its entry if another backend has already listed it.
+    /// Adds `instance` to the report. Several routes may use the same instance, so the report may
+    /// already have an entry for it. The counters and the status of `instance` are then merged into
+    /// that entry.
     fn add(&mut self, instance: BalancedInstance, family_address: usize, port: Option<u16>) {
         let name = (instance.node.clone(), instance.id.clone());
         let position_if_new = self.instances.len();
@@ -164,7 +169,8 @@ impl Report {
         // ejection that ends last. If none has, report the instance as in use as long as at least
         // one backend uses it.
         let is_ejected_longer = instance.retry_in > listed.retry_in;
-        // `out` says why an instance gets no requests, and `retry_in` when its ejection ends.
+        // `out` holds the reason why an instance gets no requests, so it is empty if the instance
+        // is in use.
         let gets_requests = instance.out.is_empty();
         let is_in_use = gets_requests && !is_ejected(listed);
         if is_ejected_longer || is_in_use {

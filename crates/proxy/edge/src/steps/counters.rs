@@ -30,8 +30,9 @@ pub(crate) struct Counter {
     pub open: Mutex<HashMap<u64, u64>>,
 }
 
-/// Identifies a rate limit or an in-flight limit across changes of the routes. Two limits are the
-/// same if their routes match the same requests, and `is_rate` and `ordinal` are equal.
+/// Identifies a rate limit or a limit on concurrent requests, so that it keeps its counter when the
+/// routes change. An old and a new limit are the same if their routes match the same requests, and
+/// both limits have the same place in their route, such as "the second rate limit".
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct LimitIdentity {
     condition: Condition,
@@ -39,7 +40,8 @@ struct LimitIdentity {
     transport: Transport,
     /// True for a rate limit, and false for an in-flight limit.
     is_rate: bool,
-    /// How many limits of the same kind come before this one in the route.
+    /// Tells several limits of one route apart. The route's rate limits are numbered from 0 in
+    /// order, and its limits on concurrent requests are numbered separately in the same way.
     ordinal: usize,
 }
 

@@ -43,7 +43,8 @@ pub(crate) struct ForwardAuth {
 struct Endpoint {
     /// The path and the query that are requested from the authentication server.
     target: Uri,
-    /// The `Host` header for the server. If it is empty, the name of the service is used.
+    /// The `Host` header of requests to the authentication server. It is empty if the server is
+    /// configured as a catalog service instead of a URL, and the name of that service is then sent.
     host: HeaderValue,
     /// The `Authorization` header built from the user and password in the server's URL.
     authorization: Option<HeaderValue>,
@@ -172,8 +173,12 @@ impl ForwardAuth {
         is_wanted && !describes_request && !PER_MESSAGE_HEADERS.contains(&name)
     }
 
-    /// Returns true if this header, in any spelling, is copied from the authentication server's
-    /// response into the request. The client's own value of such a header is always removed.
+    /// Returns true if the header `name` is one that is copied from the authentication server's
+    /// response into the request. Names that differ only in case or punctuation, such as `X-User`
+    /// and `x_user`, count as the same.
+    ///
+    /// The application trusts these headers, so any value that the client has sent for them is
+    /// removed.
     pub fn is_copied(&self, name: &str) -> bool {
         let model::ForwardAuth {
             response_headers,

@@ -47,8 +47,9 @@ impl InFlight {
     /// # Errors
     /// Fails with status 429 if the limit is reached.
     pub fn enter(&self, client: IpAddr, headers: &HeaderMap) -> Result<Permit, Refusal> {
-        // Each in-flight limit has its own map of counts, so its keys need no id to tell them
-        // apart.
+        // `limit_key` mixes an id into its hash, because all rate limits share one table and their
+        // entries must not collide. Each in-flight limit has a map of its own, so any id will do
+        // here.
         let limit_id = 0;
         let key = limit_key(&self.limit.per, limit_id, client, headers);
         let mut open = lock(&self.counter.open);

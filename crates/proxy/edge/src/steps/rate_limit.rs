@@ -23,8 +23,10 @@ use super::limit_key;
 use crate::lock;
 
 pub(crate) struct RateLimit {
-    /// Identifies this limit's token buckets in the shared table. It is a hash of the rate, the
-    /// burst and `_counter.id`, so the buckets survive changes to the rest of the route.
+    /// All rate limits keep their token buckets in one table, and this id tells their buckets
+    /// apart. It is a hash of the rate, the burst, and a number that stays the same when the route
+    /// is rebuilt. So changing the rate or the burst resets the buckets, but editing the route's
+    /// other settings does not.
     id: u64,
     /// Keeps this limit's `Counter` alive, because the table of counters holds only weak
     /// references. When the route's configuration changes, the rebuilt `RateLimit` then finds the
@@ -45,7 +47,8 @@ pub(crate) struct RateLimit {
 #[derive(Default)]
 pub(crate) struct Buckets(OnceLock<Box<[BucketSet]>>);
 
-/// The few places in the table where the bucket for a given key can be.
+/// One row of the hash table `Buckets`, which holds the token buckets of all rate limits. A hash of
+/// the limit and the client selects a row, and the client's bucket may be in any slot of that row.
 type BucketSet = Mutex<[Bucket; BUCKETS_PER_SET]>;
 
 #[derive(Clone, Copy, Default)]

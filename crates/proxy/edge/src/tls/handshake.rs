@@ -75,7 +75,8 @@ impl Handshake {
         }
     }
 
-    /// Returns the subject of the client's certificate, if that certificate is still accepted.
+    /// Returns the subject of the client's certificate. Returns `None` if there is no certificate,
+    /// or if it has expired or a reload has removed its CA since the handshake.
     pub(crate) fn subject(&self, routing: &Routing) -> Option<&HeaderValue> {
         let certificate = self.certificate.as_ref()?;
         let (client_cas, _configs) = routing.tls.as_ref()?.with_client_auth.as_ref()?;

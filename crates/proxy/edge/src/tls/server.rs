@@ -154,7 +154,9 @@ impl Template {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
-        // `complete` replaces this empty store with the real one.
+        // The rustls builder requires a source of certificates, but the real certificate store is
+        // not available until the configuration is activated. Use an empty store as a placeholder,
+        // which `Template::complete` replaces.
         let config = builder.with_cert_resolver(Arc::<CertificateStore>::default());
         Ok(Template {
             config,

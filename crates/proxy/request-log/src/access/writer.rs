@@ -31,8 +31,11 @@ pub enum Sink {
 type Append = Box<dyn FnMut(&[u8]) -> io::Result<()> + Send>;
 
 impl LineWriter {
-    /// Starts the thread that writes to `sink`. With a single shard, the lines of different threads
-    /// stay in order.
+    /// Starts the thread that writes log lines to `sink`.
+    ///
+    /// `shards` is the number of separate queues in which lines wait. With several queues, the
+    /// threads that log rarely contend for a lock. With a single queue, the lines of different
+    /// threads stay in order.
     ///
     /// # Errors
     /// Fails if the thread cannot be started.

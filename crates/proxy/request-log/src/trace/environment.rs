@@ -104,7 +104,8 @@ impl Environment<'_> {
         Ok(())
     }
 
-    /// True if OpenTelemetry is disabled, or if traces are to be exported only by other protocols.
+    /// True if the environment disables OpenTelemetry, or lists trace exporters without OTLP, which
+    /// is the only exporter that Tribune has.
     fn turns_tracing_off(&self) -> bool {
         self.variable("OTEL_SDK_DISABLED")
             .is_some_and(|flag| flag.has("true"))

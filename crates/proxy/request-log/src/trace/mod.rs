@@ -27,7 +27,8 @@ use crate::{SetupError, lock};
 /// `worker` sends them to the collector.
 pub struct Tracer {
     sampling: Sampling,
-    /// The `service.name` of the spans, unless the settings contain one. The worker reads it.
+    /// The `service.name` of the spans, unless the settings contain one. It is behind a mutex
+    /// because `set_default_name` can change it while the thread that sends the spans reads it.
     default_name: Arc<Mutex<String>>,
     queue: Arc<Queue>,
     pub(crate) worker: Worker,

@@ -74,7 +74,8 @@ fn error_type(summary: &Summary<'_>) -> Option<String> {
     if code >= 500 || (code >= 400 && is_client_span) {
         return Some(status.as_str().to_owned());
     }
-    // A problem despite a good status means that the instance's response was cut short.
+    // `summary.problem` holds the proxy's error message, if anything went wrong. If there is such a
+    // message although the status is below 400, the instance's response was cut short.
     let has_tried_instance = !summary.instance.is_empty();
     if code < 400 && has_tried_instance && !summary.problem.is_empty() {
         return Some("incomplete_response".to_owned());

@@ -126,7 +126,8 @@ impl PasswordHash {
         is_valid
     }
 
-    /// Returns the SHA-256 hash by which an accepted password is recognised again.
+    /// Returns a fast SHA-256 hash of `password`. This hash of the last accepted password is
+    /// cached, so that further requests with the same password skip the slow bcrypt or MD5 check.
     fn quick_hash(&self, password: &[u8]) -> Vec<u8> {
         let mut context = Context::new(&SHA256);
         context.update(self.text.as_bytes());

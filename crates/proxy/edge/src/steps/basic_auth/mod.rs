@@ -53,8 +53,9 @@ pub(crate) struct BasicAuth {
 /// Limits how many slow password hashes run at once, across all routes of the load balancer.
 pub(crate) struct Hashers {
     threads: Arc<Semaphore>,
-    /// One semaphore for each service, which limits all routes of that service to one password hash
-    /// at a time. The references are weak, so a semaphore is freed when no request holds or awaits
+    /// One semaphore for each service, which lets all routes of that service together compute only
+    /// one password hash at a time. A service with many routes could otherwise occupy all hashing
+    /// threads. The references are weak, so a semaphore is freed when no request holds or awaits
     /// it.
     service_turns: Mutex<HashMap<String, Weak<Semaphore>>>,
 }

@@ -94,7 +94,8 @@ impl UserFiles {
         file
     }
 
-    /// Reads all files again, and forgets those that no route uses anymore.
+    /// Reads every `htpasswd` file again, and forgets the files that no route uses anymore. This is
+    /// called when the configuration is reloaded.
     pub fn read_again(&mut self) {
         self.0.retain(|_, file| {
             let Some(file) = file.upgrade() else {
@@ -110,7 +111,8 @@ impl UsersFile {
     /// Returns the file's users. If the file is due to be read again, this request starts the read
     /// and waits briefly for it. Concurrent requests get the previous users without waiting.
     pub async fn users(self: &Arc<Self>, now: Duration) -> Arc<Users> {
-        // Taking the time out of `due_at` keeps other requests from starting a second read.
+        // Check whether it is time to read the `htpasswd` file again. If so, `due_at` is `None`
+        // until the read has finished, which keeps concurrent requests from reading the file too.
         let is_due = lock(&self.due_at)
             .take_if(|due_at| *due_at <= now)
             .is_some();
