@@ -12,7 +12,8 @@ use crate::catalog::{CatalogTables, Instance, InstanceKey, NodeInfo};
 use crate::ids::{Key, NodeName, ServiceId};
 use crate::store::Tables;
 
-/// The maximum number of nodes in a summary.
+/// The maximum number of nodes that `Summary` lists for a page that gives an overview of the
+/// cluster.
 pub const NODES_MAX: usize = 500;
 /// The maximum number of service instances that the overview of the state (`Summary`) lists.
 pub const INSTANCES_MAX: usize = 1_000;
@@ -27,7 +28,8 @@ pub struct Summary {
     /// The nodes with a failing check, followed by the healthy nodes. Both groups are sorted by
     /// name. Each node includes its node checks, but not its services.
     pub nodes: First<NodeInfo>,
-    /// The service instances, ordered by service, node and id, with failing ones first.
+    /// The service instances with a failing check, followed by the healthy instances. Each group is
+    /// sorted by service, node and id.
     pub instances: First<Instance>,
     /// The keys in byte order.
     pub keys: First<Key>,

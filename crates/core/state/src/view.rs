@@ -224,9 +224,12 @@ impl View {
         }
     }
 
-    /// Returns the topics whose events should wake a client that blocks on this query. The list is
-    /// valid only until the first such event, because it depends on the state: for example, a
-    /// missing row needs more topics than an existing one.
+    /// Returns the parts of the state (*topics*) whose changes must wake a client that blocks on
+    /// `query`.
+    ///
+    /// The list depends on the current state, so call this again after each wake-up. For example, a
+    /// query for an existing session watches only that session, but once the session is gone, the
+    /// query watches the whole session table.
     pub fn topics(&self, query: &Query) -> Vec<Topic> {
         match query {
             Query::Kv(query) => query.topics(&self.tables.kv),
@@ -278,7 +281,8 @@ impl View {
     }
 
     /// Returns the index that clients see for the last applied log entry: its Raft index plus the
-    /// offset `index_base`.
+    /// offset `index_base`. Restoring a backup raises that offset, so that later writes get higher
+    /// indexes than the restored rows have.
     pub fn index(&self) -> Index {
         Index(self.tables.system.index_base + self.at.0)
     }
@@ -298,18 +302,19 @@ impl View {
 
     /// Decides whether a backup includes a row.
     ///
-    /// Old versions of Tribune cannot restore a backup that contains CA roots. The roots are
-    /// therefore left out until there is proof that all servers are newer. Initialised ACLs are
-    /// proof, because the affected versions had no ACLs. So is a format version that supports the
+    /// Old versions of Tribune cannot restore a backup that contains CA roots. So the roots are
+    /// included only if the cluster uses a feature that those versions lack, which proves that its
+    /// servers are newer. Either of two features is enough: ACLs, or a log format that supports the
     /// service mesh.
     fn is_in_backup(&self, row: &backup::Row) -> bool {
         match row {
             backup::Row::CaRoot(_) => {
                 self.acl().is_initialized() || self.system().level >= crate::level::LEVEL_MESH
             }
-            // These rows record which replicated writes this datacenter has seen, with one row for
-            // each kind of data. The row for ACL data (`RowFamily::Access`) goes into the backup
-            // only once ACLs have been initialised.
+            // A `Lineage` row records which replicated writes this datacenter has seen for one kind
+            // of data. The row for ACL data (`RowFamily::Access`) is saved and restored as a part
+            // of the ACLs. A cluster that has never initialised ACLs has none to back up, so it
+            // leaves that row out too.
             backup::Row::Lineage(row) => {
                 self.acl().is_initialized() || row.family() != RowFamily::Access
             }

@@ -20,7 +20,8 @@ pub enum Topic {
     Sessions,
     /// One session.
     Session(SessionId),
-    /// The node table (also touched by service registrations).
+    /// All nodes in the catalog, with the service instances on them. A query that waits on this is
+    /// woken when any node or instance is added, changed or removed.
     Nodes,
     /// One node with its services.
     Node(NodeName),
@@ -45,9 +46,12 @@ pub enum Topic {
     Coordinates,
     /// Tokens, policies and other ACL objects.
     Acl,
-    /// The journal, a bounded buffer of recent changes that client agents follow. Queries that wait
-    /// on it are woken when it is cleared or half overwritten, so that they can catch up before
-    /// they miss changes.
+    /// The server's bounded buffer of recent changes, from which client agents fetch their updates.
+    ///
+    /// An agent is normally woken only by changes to the data that it follows. If that data never
+    /// changed, the agent's position would eventually drop out of the buffer. So each agent also
+    /// waits on this topic, which wakes it whenever half of the buffer has been overwritten, or the
+    /// server has emptied the buffer.
     FeedJournal,
     /// The staged rollouts, which are KV changes that reach the nodes in steps.
     Rollouts,
@@ -63,7 +67,8 @@ pub enum Topic {
     ChainEntries(ServiceName),
     /// The intentions for one destination service, or for the wildcard destination.
     Intentions(ServiceName),
-    /// The data that other datacenters copy from this one, except for KV keys.
+    /// The data that other datacenters replicate from this one, such as ACL tokens and
+    /// configuration entries. Replicated KV keys have their own topic, `KvPrefix`.
     Copies,
 }
 

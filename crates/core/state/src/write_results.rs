@@ -26,8 +26,10 @@ pub const RESULTS_BYTES_MAX: usize = 16 << 20;
 /// agent adds one. Above the limit, the processes that have been idle longest are forgotten.
 pub const PROCESSES_MAX: usize = 16_384;
 
-/// When the writes of more than `PROCESSES_MAX` agent processes are tracked, this many of the
-/// longest-idle processes are forgotten. They are removed in bulk because finding them is slow.
+/// To detect duplicate writes, the servers keep a record for each agent process that has sent a
+/// write. When there are more than `PROCESSES_MAX` records, this many are dropped, starting with
+/// the processes that have been idle longest. They are dropped in bulk because finding them is
+/// slow.
 const PROCESSES_DROPPED: usize = PROCESSES_MAX / 16;
 
 /// When the result of a write is evicted to save memory, its sequence number is remembered, so that
@@ -59,14 +61,18 @@ pub(crate) struct Process {
     /// Each agent numbers the writes that it sends to the leader. A write from this agent with a
     /// number up to and including this one is treated as a duplicate, and is not applied.
     ///
-    /// Normally, the agent itself reports this number, once it has replied to its clients for all
-    /// those writes. The servers also raise it to keep the field `dropped` short. That field lists
-    /// the applied writes whose results were evicted, and need not list numbers up to this one.
+    /// Normally the agent reports this number itself, as a promise not to send those writes again.
+    /// The servers also raise it when the list of higher duplicate numbers in `dropped` grows too
+    /// long. A much delayed write may then be refused although it was never applied, which is safer
+    /// than applying a write twice.
     answered: u64,
-    /// The log position of the last write from this process.
+    /// The log position of the last write from the agent process that this struct describes.
     last_write: LogIndex,
-    /// The writes that were applied and may still be retried, but whose results were evicted to
-    /// save memory. Each pair is an inclusive range of sequence numbers.
+    /// The sequence numbers of writes that were applied, but whose results were discarded to save
+    /// memory. Each pair is an inclusive range.
+    ///
+    /// An agent that never got the result of a write sends the write again. This list lets the
+    /// servers recognise the duplicate, so that they do not apply it twice.
     dropped: Vec<(u64, u64)>,
 }
 
@@ -79,7 +85,12 @@ pub(crate) struct WriteResult {
 }
 
 impl WriteResults {
-    /// Returns the outcome of a write that must not be applied again, or `None` for a new write.
+    /// Checks whether the write that `origin` identifies is a duplicate, which an agent sends if it
+    /// got no reply to its first attempt. Returns `None` for a new write, which the caller should
+    /// apply.
+    ///
+    /// For a duplicate, returns the stored result of the first attempt, or `ResultUnknown` if that
+    /// result has been discarded.
     pub fn get(&self, origin: &Origin) -> Option<Outcome> {
         let Origin {
             process, sequence, ..
@@ -195,7 +206,9 @@ impl Process {
         sequence <= self.answered || self.dropped.iter().any(in_range)
     }
 
-    /// Remembers that the write with this number was applied, although its result is gone.
+    /// Records that the write with the number `sequence` was applied. Call this when the write's
+    /// stored result is discarded to save memory. Without this record, a retry of the write would
+    /// look new, and would be applied a second time.
     fn mark_dropped(&mut self, sequence: u64) {
         let position = self.dropped.partition_point(|(first, _)| *first < sequence);
         self.dropped.insert(position, (sequence, sequence));

@@ -30,7 +30,8 @@ const MARK: &[u8] = b"reserved";
 /// file, so that it can still write the commands that delete data.
 #[derive(Debug, Clone)]
 pub(crate) struct Ballast {
-    /// The size of the file. Zero disables the reservation.
+    /// The size of the ballast file, which holds disk space that the Raft log can free when the
+    /// disk is full. If this is 0, no file is created.
     bytes: u64,
     state: BallastState,
 }
@@ -113,8 +114,9 @@ impl Ballast {
         match self.create_file(disk) {
             Ok(()) => self.state = BallastState::Held,
             Err(DiskError::Full) => {
-                // The disk is too full to reserve any space. Record that in the state, so that the
-                // log reports low disk space.
+                // The disk has no room for the ballast file, which holds emergency space for the
+                // Raft log. Set the state to `Released`, so that `is_space_low` returns true, and
+                // remove the unfinished file.
                 self.state = BallastState::Released;
                 remove_if_there(disk, TEMPORARY_NAME)?;
             }
@@ -123,7 +125,10 @@ impl Ballast {
         Ok(())
     }
 
-    /// Replaces the space-reserving file with a new one, if the disk has room for both at once.
+    /// Replaces the ballast file, which holds emergency disk space for the Raft log. This is needed
+    /// for a file from an older version of Tribune, which may occupy no real space because it
+    /// contains only zeroes. If the disk has no room for the old and the new file at once, the old
+    /// one stays.
     fn replace_file(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         match self.create_file(disk) {
             Err(DiskError::Full) => remove_if_there(disk, TEMPORARY_NAME),
@@ -131,7 +136,8 @@ impl Ballast {
         }
     }
 
-    /// True if disk space should be reserved, but the file that reserves it has never been created.
+    /// Returns true if the ballast file is enabled, but still has to be created for the first time.
+    /// That file holds disk space that the Raft log can free when the disk is full.
     pub fn is_due(&self) -> bool {
         !self.is_disabled() && self.state == BallastState::Absent
     }

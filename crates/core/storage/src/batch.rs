@@ -52,6 +52,8 @@ impl Batch {
 pub struct SnapshotMeta {
     pub index: u64,
     pub term: u64,
-    /// The caller's data, such as the voters; at most `snapshot_file::EXTRA_BYTES_MAX` bytes.
+    /// Bytes that the server wants to store in the header of the snapshot file, such as the list of
+    /// Raft voters. This crate does not interpret them. The limit is
+    /// `snapshot_file::EXTRA_BYTES_MAX` bytes.
     pub extra: Vec<u8>,
 }

@@ -27,10 +27,17 @@ pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 /// The version of the frame format that this program writes, and the newest that it can read.
 pub(crate) const FRAME_VERSION: u8 = 1;
 
-/// Marks a closing frame, which has no entries and proves that the frame before it was durable.
+/// Marks a *closing frame*: a log record without entries, which is written when the log goes idle
+/// or shuts down.
+///
+/// The log writes each record only after it has synced the previous one. So if crash recovery finds
+/// a closing frame after a damaged record, it knows that durable data was corrupted, and that the
+/// damage is not just an interrupted write.
 pub(crate) const FLAG_CLOSING: u8 = 1;
 
-/// Marks a reset: the log continues after `floor_index`, and all earlier frames are obsolete.
+/// Marks a log record that discards all earlier entries in favour of a snapshot, as when a follower
+/// installs a snapshot from the leader. The field `floor_index` in the record's header is the
+/// snapshot's last index, and the log continues after it.
 pub(crate) const FLAG_RESET: u8 = 2;
 
 /// The first bytes of a frame. They are not zero, so that the zeroes of a new segment never look
@@ -49,8 +56,11 @@ pub(crate) struct Position {
     pub offset: u64,
 }
 
-/// Where a frame is stored. Both checksums of the frame include these values, so that the frame is
-/// valid only in this place.
+/// Identifies where a frame (one record of the log) is stored: `salt` is a number that differs for
+/// each log file, and `offset` is the position in that file.
+///
+/// Both values are mixed into the checksums of the frame's header and body. Crash recovery
+/// therefore cannot mistake a copy of the frame's bytes in another place for a valid record.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FrameLocation {
     pub salt: u64,
@@ -279,7 +289,9 @@ fn salted_crc(location: FrameLocation, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc_seed(location), bytes)
 }
 
-/// Returns the initial value for both checksums of a frame: the checksum of its salt and offset.
+/// Returns the initial value for the checksums of a log record's header and body. The value depends
+/// on the record's file (through `salt`, a number that differs for each file) and on its offset. A
+/// copy of the record in any other place therefore fails the checksums.
 fn crc_seed(location: FrameLocation) -> u32 {
     let words = [location.salt.to_le_bytes(), location.offset.to_le_bytes()];
     crc32c::crc32c(words.as_flattened())

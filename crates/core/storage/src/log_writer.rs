@@ -17,8 +17,12 @@ use crate::options::{AppendError, Obstacle};
 use crate::segments::SegmentPlan;
 use crate::wal::Wal;
 
-/// After this long without a job, the writer appends a closing frame, which proves to recovery that
-/// the last batch was durable.
+/// How long the writer must have had no job before it treats the log as idle, and appends an empty
+/// record.
+///
+/// A record is written only after the previous one has been synced. So the empty record tells crash
+/// recovery that the last batch of entries was synced, and that any damage to that batch is not
+/// just an interrupted write.
 const IDLE_AFTER: Duration = Duration::from_millis(200);
 
 /// How long the writer waits before it retries on a full disk.
@@ -69,22 +73,25 @@ pub enum LogOutput {
 #[derive(Debug)]
 pub struct LogWriter<D: Disk> {
     wal: Wal<D>,
-    /// True if disk space was low when it was last checked, or an append has failed since, for
-    /// whatever reason. While it is true, an idle writer keeps trying to reserve space.
+    /// True if the disk may be nearly full: it was at the last check, or it has refused an append
+    /// since.
+    ///
+    /// The log keeps a dummy file that it can delete to gain space on a full disk. While this is
+    /// true, an idle writer keeps trying to create that file again.
     is_space_low: bool,
-    /// True if the replica has been told that the log files were removed.
+    /// True if something outside this process, such as an operator, has deleted or moved the Raft
+    /// log's files, and the writer has reported that. This keeps the writer from reporting it again
+    /// at every check.
     is_removed: bool,
     /// The segment that another thread is filling with zeroes at the moment.
     prefill: Option<SegmentPlan>,
     /// The batch that has been accepted, but could not be written yet.
     waiting: Option<WaitingBatch>,
-    /// Until this time, the writer does no maintenance after an append.
+    /// Until this time, the writer skips the maintenance that normally follows an append.
     ///
     /// There are two maintenance tasks: creating the next log file in advance, and recreating the
-    /// file that reserves disk space for emergencies. The pause begins when creating a log file has
-    /// failed, and after each attempt to reserve space. Without the pause, a busy server with a
-    /// full disk would repeat those tasks after every append. Maintenance on an idle log is not
-    /// paused.
+    /// file that reserves disk space for emergencies. Both are likely to fail on a full disk.
+    /// Without this pause between attempts, a busy server would repeat them after every append.
     upkeep_paused_until: Duration,
     /// True if `LogWriter::time_out` has already run the maintenance that is due when the log goes
     /// idle, such as preparing the next log file. Each new request to append to or compact the log
@@ -233,8 +240,11 @@ impl<D: Disk> LogWriter<D> {
         self.retry_append(now, emit)
     }
 
-    /// Appends an empty record that proves to crash recovery that the last batch was durable. Call
-    /// this before the process exits, when no other thread is preparing a log file.
+    /// Appends an empty record to the log. Call this at shutdown, after all other threads have
+    /// stopped writing to the log's directory.
+    ///
+    /// A record is written only after the previous one has been synced. The empty record therefore
+    /// tells the next start that the last batch of entries was completely written.
     ///
     /// # Errors
     /// If the record cannot be written. No data is lost then.
@@ -242,16 +252,19 @@ impl<D: Disk> LogWriter<D> {
         self.wal.close_frame()
     }
 
-    /// Checks whether the log files have been removed or put back, and reports a change.
+    /// Checks whether the Raft log's files are still in place. An operator may move them away by
+    /// mistake while the server runs, and later move them back. Each such change is reported once
+    /// through `emit`.
     fn notice_removed_files(&mut self, emit: &mut dyn FnMut(LogOutput)) {
         let is_removed = !self.wal.is_in_place();
         if is_removed == self.is_removed {
             return;
         }
         self.is_removed = is_removed;
-        // If the log files were removed, report that appends must wait. If the files are back,
-        // report the free space instead. The consensus code looks only at the latest event, so a
-        // `Space` event also tells it that the log is writable again.
+        // If somebody has moved or deleted the log files while the server runs, tell the consensus
+        // code that appends must wait. If the operator has just moved the files back, send a
+        // `Space` event instead. The consensus code looks only at the latest event, so that also
+        // tells it that the log is writable again.
         let event = if is_removed {
             LogEvent::AppendWaits(Obstacle::Removed)
         } else {
@@ -262,7 +275,9 @@ impl<D: Disk> LogWriter<D> {
         emit(LogOutput::Event(event));
     }
 
-    /// Appends the waiting batch, if there is one, unless its segment is still being prepared.
+    /// Tries to append the batch of entries in `self.waiting`, if there is one. A batch waits there
+    /// if the disk has refused it, or if it needs the next log file, which another thread is
+    /// creating. In the second case, the batch keeps waiting until that thread has finished.
     fn retry_append(
         &mut self,
         now: Duration,

@@ -7,8 +7,12 @@ use crate::disk::DiskError;
 /// The size of the first segment: small, so that a new server accepts writes quickly.
 pub const SEGMENT_BYTES_FIRST: u64 = 1 << 20;
 
-/// The maximum size of a segment. Each segment is twice as long as the one before, up to this size.
-/// Recovery holds one segment in memory, and even a small disk must have room for two.
+/// The maximum size of a segment, which is one file of the log. Each segment is twice as long as
+/// the one before, up to this size.
+///
+/// The size is limited for two reasons. Crash recovery reads a whole segment into memory. And even
+/// a small disk must have room for two segments, because the next one is created before the current
+/// one is full.
 pub const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// The options of a log.
@@ -20,12 +24,14 @@ pub struct WalOptions {
     pub salt: u64,
     pub segment_bytes_first: u64,
     pub segment_bytes_max: u64,
-    /// The size of the ballast file, which reserves space for a full disk. 0 disables the ballast.
+    /// The size of the ballast, a dummy file that the log deletes when the disk is full. The freed
+    /// space lets the log still record commands that delete data. 0 disables the ballast.
     pub ballast_bytes: u64,
 }
 
 impl WalOptions {
-    /// The default options with this salt.
+    /// Returns the default options with the given `salt`, a random number that is mixed into the
+    /// log's checksums so that clients cannot forge a log record.
     pub fn salted(salt: u64) -> WalOptions {
         WalOptions {
             salt,
@@ -51,14 +57,16 @@ pub enum AppendError {
     /// The disk is full. The log is unchanged and usable.
     #[error("no space left on the disk for the log")]
     Full,
-    /// Another process removed or replaced the log file. The log is unchanged, and is usable again
-    /// once the file is back.
+    /// Another process has moved, deleted or replaced the log file. The batch was not appended.
+    /// Appends work again once the original file is back in its place.
     #[error("the files of the log were removed")]
     Removed,
     /// The disk is read-only. The log is unchanged, and is usable again once the disk is writable.
     #[error("the disk is read-only")]
     ReadOnly,
-    /// The batch breaks a rule of the log. The log is unchanged and usable.
+    /// The entries that the caller wants to append are invalid, for example because they would
+    /// leave a gap in the indexes or overwrite a committed entry. Nothing was written, and the log
+    /// is still usable.
     #[error("the log refuses this batch: {reason}")]
     Refused { reason: String },
     /// It is unknown whether the batch is durable. The process must stop.
@@ -78,7 +86,8 @@ impl AppendError {
     }
 }
 
-/// Why the log accepts no batch for now. The operator can remove each cause while the server runs.
+/// A temporary reason why entries cannot be appended to the log. Appends work again as soon as the
+/// operator has fixed the problem, without a restart of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// The disk has no space left.
@@ -88,7 +97,8 @@ pub enum Obstacle {
     ReadOnly,
 }
 
-/// Why a directory cannot be opened. Except for temporary files, nothing in it has changed.
+/// Why the log in a data directory cannot be opened. A failed attempt leaves the log and the
+/// snapshots unchanged, but may have deleted temporary files that an earlier run left behind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     #[error(transparent)]

@@ -38,7 +38,9 @@ const NAME_PREFIX: &str = "wal-";
 pub(crate) struct Segment {
     pub number: u64,
     name: String,
-    /// A value that is mixed into the checksums of the segment's frames.
+    /// A number that differs for each log file, and is mixed into the checksums of the file's
+    /// records. It keeps crash recovery from mistaking other bytes, such as a value that a client
+    /// stored, for a valid record.
     pub salt: u64,
     /// The length of the file. No frame extends past it.
     pub capacity_bytes: u64,
@@ -120,9 +122,11 @@ pub fn newest_log_file(disk: &dyn Disk) -> Result<Option<String>, DiskError> {
     Ok(newest_number.map(name))
 }
 
-/// Derives the salt of a segment from the salt of the log. The result must differ between segments
-/// and be unknown to clients. It need not be secret from someone who can read the disk, so a simple
-/// hash is enough.
+/// Derives the salt of the log file `number` from the random salt of the whole log.
+///
+/// A file's salt is mixed into the checksums of its records, so that a record from another file is
+/// not valid in it. Clients must not know the salt, or they could store a value that crash recovery
+/// would mistake for a record. Clients cannot read the disk, so a simple hash is enough.
 pub(crate) fn salt_of(log_salt: u64, number: u64) -> u64 {
     // The constants and shifts are those of the SplitMix64 generator.
     let mut mixed = log_salt ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);

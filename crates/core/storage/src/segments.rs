@@ -28,7 +28,8 @@ pub(crate) struct Segments {
     prepared: Option<Segment>,
 }
 
-/// The next segment, to be prefilled on another thread with its own handle of the directory.
+/// Describes the next file of the Raft log, which a background thread should create and fill with
+/// zeroes. That is slow, so it is done in advance, and an append seldom has to wait for it.
 #[derive(Debug, Clone)]
 pub struct SegmentPlan {
     segment: Segment,
@@ -79,7 +80,9 @@ impl Segments {
         self.active.add_frame(end_offset, last_index);
     }
 
-    /// Records that a new batch starts at `from_index`, and replaces all entries from there on.
+    /// Marks the stored entries from `from_index` on as obsolete, because Raft has overwritten them
+    /// with new ones. Otherwise they would still count as needed, and compaction could not delete
+    /// their files.
     pub(crate) fn supersede(&mut self, from_index: u64) {
         for segment in &mut self.older {
             segment.supersede(from_index);
@@ -92,9 +95,13 @@ impl Segments {
         self.active.end_offset.saturating_add(bytes) <= self.active.capacity_bytes
     }
 
-    /// Makes sure that another `bytes` bytes fit into the active segment, by activating the
-    /// prepared segment or a new one if necessary. On a full disk this tries smaller and smaller
-    /// segments. While space is low it starts with the smallest, to leave room for a snapshot.
+    /// Makes sure that another `bytes` bytes fit into the log file that is being written. If they
+    /// do not, this switches to the next file, and creates that file unless it was created in
+    /// advance.
+    ///
+    /// `is_space_low` says that the disk is nearly full. A new file is then kept small, to leave
+    /// room for a snapshot. If the disk has no room for the chosen size, smaller and smaller sizes
+    /// are tried.
     pub(crate) fn make_room(
         &mut self,
         disk: &mut dyn Disk,
@@ -110,8 +117,9 @@ impl Segments {
         // same number instead of adding one after it. Crash recovery would take an empty segment
         // for the end of the log.
         let replaces_active = self.active.is_empty();
-        // A prepared segment that is too small is not used. `create_next` replaces its file with a
-        // larger one of the same number.
+        // `self.prepared` is the next log file, if one was created in advance. Use it only if the
+        // new record fits into it, and if the log is moving on to the next file number
+        // (`replaces_active` is false). Otherwise `create_next` creates a suitable file.
         let prepared = if replaces_active {
             None
         } else {
@@ -130,7 +138,11 @@ impl Segments {
         Ok(())
     }
 
-    /// Creates the segment that follows the active one, or that replaces it if it is empty.
+    /// Creates a log file of at least `needed_bytes`, for a record that does not fit into the
+    /// current file.
+    ///
+    /// The new file normally gets the next number. But if the current file has no records yet, the
+    /// new one replaces it, because crash recovery would take an empty file for the end of the log.
     fn create_next(
         &self,
         disk: &mut dyn Disk,
@@ -143,10 +155,10 @@ impl Segments {
         } else {
             self.active.number + 1
         };
-        // Choose the size of the new log file. `needed_bytes` is just enough for the record that is
-        // waiting to be written. Normally a file is also at least as large as a new log's first
-        // file, which gives the minimum `smallest`. The loop below goes under that minimum only if
-        // the disk is full.
+        // Choose the size of the new log file. It must have at least `needed_bytes`, to hold the
+        // record that is waiting to be written. We also prefer at least `segment_bytes_first`, so
+        // that later records fit too. `smallest` meets both conditions. If the disk has no room
+        // even for that, the loop below settles for `needed_bytes`.
         let smallest = needed_bytes.max(options.segment_bytes_first);
         let mut size = if is_space_low {
             smallest
@@ -170,7 +182,9 @@ impl Segments {
         Ok(segment)
     }
 
-    /// Plans the next segment once the active one is half full.
+    /// Returns a description of the next log file, if it is time for a background thread to create
+    /// that file. That time comes when the current file is half full, so that the next file is
+    /// likely to be ready before an append needs it.
     pub(crate) fn plan(&self, options: &WalOptions) -> Option<SegmentPlan> {
         let is_half_full = self.active.end_offset >= self.active.capacity_bytes / 2;
         if self.prepared.is_some() || self.active.is_empty() || !is_half_full {
@@ -182,8 +196,11 @@ impl Segments {
         })
     }
 
-    /// Adopts a prefilled segment. If the log has already created that segment itself, removes the
-    /// prefilled one and returns false.
+    /// Takes the file that a background thread has created for `plan`, gives it its final name, and
+    /// makes it the next file of the log.
+    ///
+    /// An append may have needed the file sooner, and created its own. In that case this deletes
+    /// the background thread's file and returns false.
     pub(crate) fn adopt(
         &mut self,
         disk: &mut dyn Disk,

@@ -24,16 +24,21 @@ const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
 pub struct Inputs {
     pub(crate) plan: Option<Box<Plan>>,
     pub(crate) certificates: Vec<Certificate>,
-    /// The mesh's trust domain, or `None` while it is unknown. The agent normally supplies the
-    /// domain together with the proxy's first certificate. If the proxy's ACL token is not allowed
-    /// to get a certificate, the agent supplies the domain in `Update::Revoked` instead.
+    /// The mesh's trust domain, or `None` while it is unknown. It is needed to name Envoy's
+    /// clusters and to identify callers in intentions.
+    ///
+    /// The agent normally supplies the domain with the proxy's first certificate. A proxy whose ACL
+    /// token may not get a certificate must still enforce intentions, so it gets the domain in
+    /// `Update::Revoked` instead.
     trust_domain: Option<String>,
     /// The time from the signing of the newest certificate to its expiry. None until the first one.
     pub(crate) certificate_life: Option<Duration>,
     pools: Vec<Pool>,
     /// True if the client is a gRPC application, and false if it is Envoy.
     is_grpc: bool,
-    /// True from when the proxy's token loses its permission until the next certificate arrives.
+    /// True if the agent has reported that the proxy's ACL token has expired, was deleted, or may
+    /// not act for the proxy's service any more. The next certificate clears this, because the
+    /// agent sends certificates only to a proxy with a working token.
     is_revoked: bool,
 }
 
@@ -123,8 +128,12 @@ impl Inputs {
             .collect()
     }
 
-    /// Notes how long a new certificate is valid, from its signing to its expiry. Call this before
-    /// you pass the certificate to [`Inputs::take`].
+    /// Records the lifetime of the proxy's newest certificate, from its signing to its expiry.
+    /// Envoy's connections are limited to a fraction of this time, so that they do not outlive
+    /// their certificate.
+    ///
+    /// [`Inputs::take`] does not extract the lifetime from a certificate, so call this too whenever
+    /// you pass it one.
     pub fn set_certificate_life(&mut self, life: Duration) {
         self.certificate_life = Some(life);
     }
@@ -173,8 +182,12 @@ impl Inputs {
         has_expired
     }
 
-    /// Returns the mesh's trust domain, or `None` while the proxy waits for its first certificate.
-    /// Returns an empty string if the domain is unknown and the proxy needs no certificate.
+    /// Returns the mesh's trust domain, which normally arrives with the proxy's first certificate.
+    /// `None` means that the caller must wait for that certificate before it builds Envoy's
+    /// configuration.
+    ///
+    /// A proxy that needs no certificate would wait forever. It gets an empty string if the domain
+    /// is unknown.
     pub(crate) fn trust_domain(&self) -> Option<&str> {
         let needs_no_certificate = self
             .plan
@@ -251,10 +264,12 @@ impl Pool {
                 .follow(&rows, &departed_nodes.into_iter().collect_set(), now);
         let may_be_restarting = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
         let has_no_usable_instance = selection.targets().next().is_none();
-        // Right after the xDS client has connected, a list without usable instances may only mean
-        // that agents are restarting. In that case, let the client keep its old endpoints for up to
-        // `RESTART_TIME_MAX`. This happens only at the start: once a list has been believed, or
-        // that time has passed, `is_doubtful` stays false and every later list is believed.
+        // An xDS client that has just reconnected still has its endpoints from before. If the first
+        // lists of instances contain no usable one, their agents may only be restarting. So let the
+        // client keep its old endpoints for up to `RESTART_TIME_MAX`.
+        //
+        // `is_doubtful` is true only during this initial phase. Afterwards, `Selection` knows the
+        // previous instances, and has its own grace period for restarting agents.
         if self.is_doubtful() && may_be_restarting && has_no_usable_instance {
             self.doubtful_until.get_or_insert(now + RESTART_TIME_MAX);
         } else {

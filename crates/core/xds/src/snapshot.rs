@@ -108,7 +108,9 @@ impl Snapshot {
     }
 }
 
-/// One encoded xDS resource, with the facts that decide when and how it is sent.
+/// One encoded xDS resource, such as a listener or a cluster. Besides the encoded message, it
+/// records which clusters the client must have first, and what to send if the client rejects the
+/// resource.
 pub(crate) struct Resource {
     pub body: Any,
     /// A hash of the body, so that the version stays the same when the agent restarts.
@@ -199,8 +201,9 @@ impl ResourceType {
         matches!(self, Self::Listeners | Self::Routes | Self::Secrets)
     }
 
-    /// Returns true if the xDS server decides which resources of this type a client has. Resources
-    /// of the other types exist only while another resource refers to them.
+    /// Returns true for listeners and clusters, the two types for which Envoy subscribes to
+    /// everything that the xDS server has. Envoy requests routes, endpoints and secrets by name,
+    /// and only while a listener or cluster refers to them.
     pub(crate) fn is_root(self) -> bool {
         matches!(self, Self::Clusters | Self::Listeners)
     }

@@ -199,8 +199,10 @@ impl From<DeltaRequest> for Request {
 
 impl From<DiscoveryRequest> for Request {
     fn from(sent: DiscoveryRequest) -> Request {
-        // If the request has a version, the client received the resources in `resource_names`
-        // earlier, perhaps before it reconnected.
+        // A client sets `version_info` once it has accepted a response, perhaps on an earlier
+        // connection. In that case, assume that it already has the resources that it names. List
+        // them in `known`, with an empty version because the protocol has no version for each
+        // resource.
         let known = if sent.version_info.is_empty() {
             Vec::new()
         } else {

@@ -38,7 +38,13 @@ pub struct Change<T> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Reset {
-    /// The cause of the reset: `start`, `too-old`, `rights` or `unknown-position`.
+    /// Why the reader of `/v1/feed` must forget its rows and load them all again:
+    ///
+    /// - `start`: the reader named no position to continue from.
+    /// - `too-old`: the server does not remember all changes since the reader's position.
+    /// - `rights`: the permissions of the reader's ACL token have changed.
+    /// - `unknown-position`: the reader's position comes from another cluster, or is ahead of the
+    ///   leader's.
     pub reason: String,
 }
 

@@ -41,8 +41,11 @@ pub struct HealthCheck {
 }
 
 /// The definition of a health check that is registered in the catalog, such as its URL and its
-/// interval. It is empty for checks that an agent runs. The JSON decoder recognises this type by
-/// its name, and ignores unknown fields in it.
+/// interval. It is empty for checks that an agent runs.
+///
+/// Clients send more fields here than Consul documents, so the JSON decoder ignores unknown fields
+/// in this type. The decoder finds the type by its name, so update `LENIENT_TYPES` if you rename
+/// it.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/txn/more.txt, Consul 2.1 documentation,
 /// "Catalog HTTP API".

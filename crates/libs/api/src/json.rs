@@ -12,10 +12,11 @@ use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::ser::Formatter;
 
-/// Whether output is indented.
+/// Whether JSON output is indented. `Pretty` output is indented by four spaces. It also ends with a
+/// newline, so that `while read` in a shell script gets the last line too.
 ///
-/// Source: Consul 2.1 documentation, "HTTP API structure": dev mode and `?pretty` indent by four
-/// spaces. A newline follows, as in Consul 1.8.7, so that `while read` in a script gets all lines.
+/// Source: Consul 2.1 documentation, "HTTP API structure", for the indentation in dev mode and with
+/// `?pretty`. The final newline was observed in Consul 1.8.7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Layout {
     Compact,
@@ -277,7 +278,9 @@ pub fn decode_base64(text: &str) -> Result<Bytes, String> {
             let at = match error {
                 base64::DecodeError::InvalidByte(at, _)
                 | base64::DecodeError::InvalidLastSymbol(at, _) => at,
-                // The start of the last group of four characters, which is incomplete.
+                // Base64 text consists of groups of four characters. The other errors mean that the
+                // last group is incomplete, and name no position. So report the position at which
+                // that group starts.
                 _ => stripped.len() / 4 * 4,
             };
             format!("illegal base64 data at input byte {at}")

@@ -85,7 +85,9 @@ pub struct ListedInstance {
     #[serde(rename = "ID")]
     pub id: String,
     pub service: String,
-    /// The host and the port that clients get.
+    /// The address at which the service instance can be reached, as `host:port`. The host is the
+    /// node's address if the instance has none of its own. The port is omitted if the instance has
+    /// none.
     pub address: String,
     pub status: Health,
     /// The first few tags of the instance.

@@ -63,6 +63,8 @@ pub fn no_peer(name: &str, value: &str) -> String {
     format!("{name} {value:?} was not found in the Raft configuration")
 }
 
+/// The error for a request to transfer Raft leadership to a server whose node id is unknown.
+///
 /// Source: Consul's responses, as recorded in transcripts/status/paths.txt.
 pub fn no_address_of_server(id: &str) -> String {
     format!("Could not find address for server id {id}")
@@ -188,7 +190,8 @@ pub const CHECK_OUTPUT_SIZE: &str = "MaxOutputMaxSize must be positive";
 pub const CHECK_WARNING_ABOVE_CRITICAL: &str =
     "FailuresBeforeWarning can't be higher than FailuresBeforeCritical";
 pub const OS_SERVICE_UNSUPPORTED: &str = "not implemented";
-// No transcript shows this error, so it is worded like the other errors for check definitions.
+// The error for a Docker check without a command. We have no recording of Consul's wording for this
+// case, so the text is modelled on the errors above.
 pub const DOCKER_NEEDS_ARGS: &str = "Args must name the command of a Docker check";
 
 // Consul's errors for invalid service definitions. Source: Consul's behaviour, as recorded in
@@ -259,6 +262,9 @@ pub fn invalid_check_status(status: &str) -> String {
     format!("Invalid check status: '{status}'")
 }
 
+/// The error for a request that registers an invalid health check. `why` says what is wrong with
+/// the check.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/service.txt.
 pub fn invalid_check(why: &str) -> String {
     format!("Invalid check: {why}")
@@ -294,6 +300,9 @@ pub fn upstream_twice(kind: &str, name: &str, peer: &str, datacenter: &str) -> S
     )
 }
 
+/// The error for a proxy in which two upstreams listen on the same local address. `place` is that
+/// address and port, or the path of a Unix socket.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn upstream_bind_twice(place: &str) -> String {
     format!(
@@ -313,11 +322,17 @@ pub fn sidecar_check_alias(id: &str) -> String {
     format!("Connect Sidecar Aliasing {id}")
 }
 
+/// The output that is stored for a TTL check if the client sent more than the size limit. `kept` is
+/// the output after it was cut to `kept_bytes`, and `bytes` is its original length.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/types.txt.
 pub fn ttl_output_cut(kept: &str, kept_bytes: usize, bytes: usize) -> String {
     format!("{kept} ... (captured {kept_bytes} of {bytes} bytes)")
 }
 
+/// The output of a TTL check that was not updated in time. It includes the check's previous output,
+/// if there was any.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/runs.txt.
 pub fn ttl_expired(last_output: &str) -> String {
     if last_output.is_empty() {
@@ -339,11 +354,15 @@ pub fn alias_failing(name: &str, output: &str) -> String {
 }
 
 /// The output of an alias check when the node whose health it mirrors cannot be read from the
-/// catalog. Consul's wording for this case is not known.
+/// catalog. Unlike most messages in this file, the wording is Tribune's own and not copied from
+/// Consul.
 pub fn alias_not_read(node: &str, why: &str) -> String {
     format!("Node {node} could not be read from the catalog: {why}")
 }
 
+/// The error for a request, such as a deregistration, that names a service id which is not
+/// registered with the agent.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/service.txt.
 pub fn unknown_service_id(id: &str) -> String {
     format!(
@@ -356,6 +375,8 @@ pub fn unknown_local_service(id: &str) -> String {
     format!("unknown service ID: {id}")
 }
 
+/// The error for a request to update or deregister a check that is not registered with the agent.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/check.txt.
 pub fn unknown_check_id(id: &str) -> String {
     format!("Unknown check ID \"{id}\". Ensure that the check ID is passed, not the check name.")
@@ -368,6 +389,9 @@ pub fn check_has_no_ttl(id: &str) -> String {
     format!("CheckID \"{id}\" does not have associated TTL")
 }
 
+/// The error for a request that registers a check for a service which is not registered with the
+/// agent.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/check.txt.
 pub fn check_service_unknown(id: &str) -> String {
     format!("ServiceID \"{id}\" does not exist")
@@ -404,6 +428,9 @@ pub fn txn_too_large(bytes: usize, bytes_max: usize) -> String {
     )
 }
 
+/// The error for a service that is written to the catalog with invalid metadata. `complaint` says
+/// what is wrong with the metadata.
+///
 /// Source: Consul's responses, as recorded in transcripts/random/catalog2.txt.
 pub fn invalid_meta_of_service(node: &str, id: &str, complaint: &str) -> String {
     format!(
@@ -412,6 +439,8 @@ pub fn invalid_meta_of_service(node: &str, id: &str, complaint: &str) -> String 
     )
 }
 
+/// The error for a transaction that has more than `ops_max` operations.
+///
 /// Source: Consul's responses, as recorded in transcripts/txn/more.txt.
 pub fn txn_too_many_ops(ops: usize, ops_max: usize) -> String {
     format!("Transaction contains too many operations ({ops} > {ops_max})")
@@ -425,6 +454,8 @@ pub fn event_too_large(bytes: usize, bytes_max: usize) -> String {
     )
 }
 
+/// The error for a request with an HTTP method that the endpoint does not support.
+///
 /// Source: Consul's responses, as recorded in transcripts/kv/errors.txt.
 pub fn method_not_allowed(method: &str) -> String {
     format!("method {method} not allowed")
@@ -462,7 +493,8 @@ pub fn unsupported_service_kind(kind: &str) -> String {
 // The remaining messages do not exist in Consul. Tribune's command-line tools look for these exact
 // texts.
 
-/// The reason that an agent records in the history for an undo, if the user gives none.
+/// The KV history records a reason for each change to a key. This is the default reason when a user
+/// undoes a change to KV keys and gives no reason.
 pub const UNDO_REASON: &str = "undo";
 /// The reason that an agent records in the KV history for an undo to a given index, if the user
 /// gives none. The index is appended, as in `undo to index 42`. Other undos get [`UNDO_REASON`].
@@ -470,7 +502,9 @@ pub const UNDO_TO_INDEX_REASON: &str = "undo to index ";
 /// When a change of the gossip keys fails, the error message lists the errors. This sentence is
 /// added after the list if no gossip pool has applied the change.
 pub const KEYRING_UNCHANGED: &str = "Nothing was changed.";
-/// Follows a list of errors about gossip keys, and precedes the pools that applied the change.
+/// Part of the error message for a change to the gossip encryption keys that succeeded in only some
+/// gossip pools. The message lists the errors, then this text, and then the pools in which the
+/// change succeeded.
 pub const KEYRING_CHANGED_IN: &str = "The change was made in ";
 /// Precedes the list of a Consul agent's files that Tribune cannot import.
 pub const TAKEOVER_FAILED: &str = "cannot take over the files of Consul's agent: ";

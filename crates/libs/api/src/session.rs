@@ -41,10 +41,13 @@ pub struct ServiceCheck {
     pub namespace: String,
 }
 
-/// The body of `PUT /v1/session/create`. Absent lists differ from empty ones.
+/// The body of `PUT /v1/session/create`. Unknown fields are ignored.
 ///
-/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt; unknown fields are
-/// ignored there.
+/// The lists of checks are `Option`s because omitting a list differs from sending an empty one. By
+/// default a session depends on the check `serfHealth`, and an empty `Checks` or `NodeChecks` turns
+/// that off.
+///
+/// Source: Consul's behaviour, as recorded in transcripts/session/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SessionCreate {
@@ -76,8 +79,8 @@ impl SessionCreate {
     }
 }
 
-/// The lock delay in a request. Clients send a duration string or a number. A small number means
-/// seconds, and a large one means nanoseconds.
+/// The lock delay in a request to create a session. Clients send a duration string or a number. A
+/// number below 1000 means seconds, and any other number means nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockDelay(pub GoDuration);
 

@@ -74,7 +74,8 @@ pub struct WhyInstance {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WhyEligibility {
-    /// True if the instance is included in the results.
+    /// True if clients get this service instance when they look up its service, through DNS or a
+    /// health query.
     pub r#in: bool,
     /// The reasons why DNS or a health query does not return this service instance. Empty if the
     /// instance is returned.
@@ -187,6 +188,8 @@ pub struct WhyLastRun {
     /// started.
     #[serde(serialize_with = "as_text")]
     pub late: GoDuration,
-    /// The result of the run, before thresholds and flap damping are applied.
+    /// The status that the health check found when it last ran. The check's reported status may
+    /// differ, because settings such as `FailuresBeforeCritical` and the damping of a flapping
+    /// check delay a change of status.
     pub found: String,
 }

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// This many histogram buckets cover response times of up to two minutes.
 const BUCKETS: usize = 200;
-/// The number of histogram buckets between a response time and twice that time.
+/// The histogram's buckets get wider as response times grow. Each range in which the time doubles,
+/// such as 16 to 32 µs or 32 to 64 µs, is divided into this many buckets of equal width.
 const BUCKETS_PER_DOUBLING: u64 = 8;
 
 /// Histograms of the response times in the current and the previous minute. The histograms take
@@ -114,7 +115,8 @@ fn percentile(counts: &[u64; BUCKETS], percent: u64) -> Duration {
 /// For example, buckets 16 to 23 cover 16 to 32 µs, and buckets 24 to 31 cover 32 to 64 µs.
 fn bucket_of(time: Duration) -> usize {
     let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    // How often the width of the buckets has doubled, from 1 µs, by the time they reach `us`.
+    // The histogram's buckets are 1 µs wide below 16 µs, 2 µs wide below 32 µs, and so on. Compute
+    // the exponent for `us`: its bucket is 2^`doublings` µs wide.
     let doublings = (us / BUCKETS_PER_DOUBLING).max(1).ilog2();
     let width_us = 1_u64 << doublings;
     let bucket = u64::from(doublings) * BUCKETS_PER_DOUBLING + us / width_us;

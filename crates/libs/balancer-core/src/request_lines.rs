@@ -25,14 +25,19 @@ enum ParserState {
     OtherProtocol,
 }
 
-/// The kind of server that receives the requests.
+/// Says which of Tribune's HTTP servers reads a client's connection: a proxy, or the agent's API.
+/// This decides which characters in URLs are percent-encoded before hyper parses them, and how the
+/// headers `Expect` and `Upgrade` are treated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reader {
-    /// The requests go to a proxy, which forwards their URLs to a service instance. The instance,
-    /// not the proxy, responds to an `Expect` header.
+    /// The client is connected to a proxy, which forwards its requests to a service instance. Only
+    /// the instance can decide whether it wants a request's body, so hyper is kept from answering
+    /// `Expect: 100-continue` itself.
     #[default]
     Proxy,
-    /// The HTTP API, which decodes request targets as Go does and never switches protocols.
+    /// The client is connected to the agent's HTTP API. More characters in URLs are percent-encoded
+    /// than for a proxy, such as `#`, because Consul's API accepts them as ordinary characters. An
+    /// `Upgrade` header is ignored, because the API never switches protocols.
     Api,
 }
 
@@ -42,8 +47,11 @@ pub enum Reader {
 pub struct RequestLines {
     reader: Reader,
     /// True if the client has just sent `Expect: 100-continue`, and `encode` must insert an empty
-    /// `Expect` header after it. hyper only looks at the last `Expect` header, so the empty one
-    /// stops hyper from sending `100 Continue` on its own.
+    /// `Expect` header after it.
+    ///
+    /// hyper would otherwise send `100 Continue` on its own, although only the service instance
+    /// behind the proxy can decide whether it wants the body. hyper looks only at the last `Expect`
+    /// header, so the empty one prevents that.
     owes_empty_expect: bool,
     state: ParserState,
     /// The state that the parser enters at the end of the current request's headers. The default is

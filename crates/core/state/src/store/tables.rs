@@ -70,10 +70,10 @@ impl Tables {
         self.system.level >= LEVEL_SAFETY
     }
 
-    /// Returns true once the cluster's format version has reached `LEVEL_LOCKS`. From then on, a
-    /// key that a session has locked is never changed by a push (an atomic write of many keys), by
-    /// the undo of a KV change, or by a partial restore. Before that version, only a partial
-    /// restore and the undo of a whole prefix leave locked keys alone.
+    /// Returns true once the cluster's format version has reached `LEVEL_LOCKS`. That version
+    /// protects keys that a session has locked from two more operations: an atomic write of many
+    /// keys, and the undo of a change to a single key. Older log entries must be replayed without
+    /// this protection, so that they give the same results as they originally did.
     pub(crate) fn has_lock_rule(&self) -> bool {
         self.system.level >= LEVEL_LOCKS
     }
@@ -102,16 +102,20 @@ impl Tables {
     /// loading a snapshot. Clusters whose log format is older than `LEVEL_EXPIRY` have no such
     /// clock.
     ///
-    /// The clock remembers roughly what time it showed at each log index, so the age of an old KV
-    /// value follows from its index. The KV history must then be sorted by index instead of by
-    /// date. Switching the order here, while the history is still empty, avoids sorting it again
-    /// after loading.
+    /// A cluster with this clock does not trust the dates of old KV values, because a server's wall
+    /// clock may have been wrong. It finds the oldest values by their log index instead, so this
+    /// also makes the KV history sort by index. The history is still empty at this point, which
+    /// makes the switch cheap.
     pub(crate) fn load_age_clock(&mut self, clock: AgeClock) {
         self.system.age_clock = Some(clock);
         self.history.order_by_index();
     }
 
-    /// Returns the lowest index that any answer may have. It rises with a recovery or a restore.
+    /// Returns the lowest index that a query may report to its client.
+    ///
+    /// Restoring a backup can change the result of any query, and so can rebuilding the cluster
+    /// after a loss of quorum. Every query therefore reports at least the index of the last such
+    /// operation. Otherwise a client with a blocking query could miss the change.
     pub(crate) fn index_min(&self) -> Index {
         self.system.index_min().max(self.backup.history.restored)
     }
@@ -128,8 +132,9 @@ pub(crate) struct Writer<'a> {
     /// The ACL policies, roles and global tokens that this log entry has changed. Other datacenters
     /// must replicate them.
     pub global_rows: Vec<RowId>,
-    /// The nodes for which this log entry has already raised the blocking-query indexes of all
-    /// service instances. A second change to the same node does not need to raise them again.
+    /// When a node changes, the blocking-query index of each service on that node must be raised.
+    /// This set lists the nodes for which that has been done while applying the current log entry,
+    /// so that a second change to the same node does not repeat the work.
     pub touched_nodes: BTreeSet<NodeName>,
 }
 
@@ -164,7 +169,10 @@ impl Writer<'_> {
     }
 }
 
-/// The cluster's time is taken from the leader's timestamps on log entries. If a timestamp is at
-/// most this far in the past, the cluster's time stands still until the timestamps catch up. A
-/// larger difference sets the cluster's time back.
+/// How far the timestamp of a log entry may lag behind the newest earlier timestamp and still count
+/// as ordinary clock skew between two leaders.
+///
+/// The state takes its current time from these timestamps. It ignores a step backwards up to this
+/// size. It follows a larger step, because one timestamp from a clock that was far ahead would
+/// otherwise freeze the state's time.
 const CLOCK_SKEW_MS_MAX: u64 = 5000;

@@ -177,7 +177,9 @@ macro_rules! compare_by_key {
 
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-                // `$key` refers to `$value`, so bind that name to each side in turn.
+                // The macro's caller passes something like `|row| row.id`, where `$value` is `row`
+                // and `$key` is `row.id`. Bind the variable to `self` to compute the key of `self`,
+                // and then to `other` to compute the key of `other`.
                 let $value = self;
                 let self_key = $key;
                 let $value = other;

@@ -356,7 +356,9 @@ fn leaf_with<T: Clone>(old: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T
         .collect()
 }
 
-/// Copies the `firsts` or the `children` of a branch with `new` in place of a range.
+/// Returns a copy of `old` in which the elements at the positions `range` are replaced by `new`.
+/// `old` is one of the two lists in a branch of the tree: its child nodes, or the first item of
+/// each child.
 fn branch_list_with<T: Clone>(old: &[T], range: Range<usize>, new: &[T]) -> Vec<T> {
     let before = old.get(..range.start).unwrap_or_default();
     let after = old.get(range.end..).unwrap_or_default();

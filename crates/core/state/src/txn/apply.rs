@@ -111,7 +111,10 @@ fn condition_error(command: &KvCommand) -> OpError {
     }
 }
 
-/// Runs a KV operation that only reads or checks keys. Source: transcript txn/more.
+/// Runs a KV operation of a transaction that only reads or checks keys.
+///
+/// Source: the results and errors follow Consul's responses, as recorded in the test file
+/// transcripts/txn/more.txt.
 fn read_kv(kv: &KvTables, op: &KvOp, results: &mut Results) -> Result<(), OpError> {
     let row = match op {
         KvOp::Write(_) => return Ok(()),

@@ -29,7 +29,7 @@ pub struct TxnCommand {
 /// A transaction that only reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct TxnQuery {
-    /// The list of operations, encoded as bytes. A read-only transaction never blocks.
+    /// The transaction's list of operations, encoded as bytes.
     pub ops: Vec<u8>,
 }
 

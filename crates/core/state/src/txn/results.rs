@@ -35,7 +35,9 @@ pub(crate) enum Answers {
 pub(super) struct Results {
     answers: Answers,
     rows: Vec<TxnResult>,
-    /// The number of results, including those that are not stored in `rows`.
+    /// The number of results that the transaction has produced so far. This can exceed
+    /// `rows.len()`: when no client waits for the results, as during a replay of the log, they are
+    /// counted but not stored.
     count: usize,
     /// The estimated JSON size of all results so far. It is tracked even when nobody waits for the
     /// answer and `rows` stays empty, because every server must enforce the same size limit.

@@ -106,9 +106,9 @@ impl File {
         }
     }
 
-    /// Splits the unsynced writes into pieces of at most half a sector, so that a part of a sector
-    /// may be lost. The pieces are counted from the start of each write, not from a sector
-    /// boundary.
+    /// Splits each unsynced write into separate writes of at most half a sector. A simulated power
+    /// loss can then keep some of the pieces and lose others. This tests crash recovery against a
+    /// disk that does not even write a single sector atomically.
     pub fn split_sectors(&mut self) {
         for change in std::mem::take(&mut self.unsynced) {
             let Change::Write { offset, bytes } = change else {

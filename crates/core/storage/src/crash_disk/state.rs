@@ -13,7 +13,8 @@ use super::TestRng;
 use super::file::{File, POWER_LOSSES, PowerLoss};
 use crate::DiskError;
 
-/// In a harsh power loss, the chance that a file may lose half sectors as well as whole ones.
+/// The chance, for each file, that `uneven_power_loss` simulates a disk whose sector writes are not
+/// atomic, so that only half of a sector may survive the power loss.
 const SPLIT_SECTORS_PER_MILLE: u64 = 250;
 /// An even chance.
 const HALF_PER_MILLE: u64 = 500;
@@ -26,7 +27,8 @@ pub struct DiskState {
     last_file_id: u64,
     /// The file id for each name, as running processes see the directory.
     names: SortedMap<String, u64>,
-    /// The file id for each name, as of the last directory sync.
+    /// The simulated directory as of its last sync. It maps each file name to the key under which
+    /// `files` stores the file's content.
     durable_names: SortedMap<String, u64>,
     /// The changes that lead from `durable_names` to `names`, oldest first.
     unsynced_names: Vec<NameChange>,
@@ -35,11 +37,13 @@ pub struct DiskState {
     pub faults: DiskFaults,
     /// How often each fault has had an effect in total.
     pub stats: DiskStats,
-    /// Like `stats`, but counts only the simulated disk faults that occurred while a snapshot or an
-    /// agent's registrations were being saved (`is_writing_file`).
+    /// Counts the simulated disk faults that occurred while a server was writing a snapshot, or an
+    /// agent was saving its registrations. The simulator reports these counts next to the totals,
+    /// to show that a run has also tested faults in the middle of those operations.
     pub stats_during: DiskStats,
-    /// While this is true, faults are also counted in `stats_during`. The simulator sets it while a
-    /// server writes a snapshot or an agent saves its registrations.
+    /// The simulator sets this while a server writes a snapshot or an agent saves its
+    /// registrations. A disk fault during that time is counted twice: in the totals (`stats`), and
+    /// in `stats_during`, which shows how often those two operations were hit.
     pub is_writing_file: bool,
 }
 
@@ -205,8 +209,9 @@ impl DiskState {
             let kind = POWER_LOSSES[rng.index_below(POWER_LOSSES.len())];
             file.power_loss(kind, &mut rng);
         }
-        // The files have no unsynced changes left, so `power_loss` only deals with the directory
-        // and restarts the machine.
+        // The loop above has applied the power loss to the contents of the files. Call `power_loss`
+        // for the remaining steps: it may drop unsynced creations, renames and deletions of files,
+        // and it restarts the simulated machine.
         self.rng = rng;
         self.power_loss();
     }

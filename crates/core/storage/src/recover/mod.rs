@@ -34,9 +34,8 @@ const OUT_OF_PLACE: &str = "the batch that belongs here is missing";
 #[derive(Debug)]
 pub struct RecoveredLog {
     pub hard_state: HardState,
-    /// The newest intact snapshot, with all checksums verified. The reader is positioned at the
-    /// first chunk. It holds no open file, so it can be used with any `Disk` for the same
-    /// directory.
+    /// The metadata of the newest intact snapshot, and a reader that is positioned at the
+    /// snapshot's first chunk. All checksums of the snapshot have been verified.
     pub snapshot: Option<(SnapshotMeta, SnapshotReader)>,
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<LogEntry>,
@@ -178,8 +177,10 @@ fn newest_snapshot(
             Err(SnapshotError::NewerVersion { file, found }) => {
                 return Err(OpenError::NewerVersion { file, found });
             }
-            // On an I/O error, such as an unreadable sector, fall back to the older snapshot, which
-            // may be intact. Any other disk error is returned.
+            // `DiskError::Io` can mean that only this file is damaged, for example by an unreadable
+            // sector. That case goes to the next arm, and the loop tries an older snapshot. Other
+            // errors, such as a missing file or directory, are not a sign of a damaged snapshot, so
+            // they end the recovery.
             Err(SnapshotError::Disk(error)) if !matches!(error, DiskError::Io { .. }) => {
                 return Err(error.into());
             }
@@ -189,8 +190,13 @@ fn newest_snapshot(
     Ok(None)
 }
 
-/// Sorts the segment numbers, then removes and returns those before the last gap. A gap remains if
-/// a crash interrupts a compaction. [`Scan::combine`] checks that the rest of the log is complete.
+/// Sorts `numbers`, the numbers of the log files on disk, and splits off the files that compaction
+/// failed to delete. Returns the numbers of those files.
+///
+/// The files of a log are numbered consecutively. If a crash interrupts a compaction, some old
+/// files may survive while later ones are gone, which leaves a gap in the numbers. So all files
+/// before the last gap are treated as leftovers. [`Scan::combine`] checks that the remaining files
+/// contain all entries that are needed.
 fn split_stale(numbers: &mut Vec<u64>) -> Vec<u64> {
     numbers.order();
     let last_gap = numbers
@@ -204,11 +210,12 @@ fn split_stale(numbers: &mut Vec<u64>) -> Vec<u64> {
 #[derive(Default)]
 struct Scan {
     segments: VecDeque<Segment>,
-    /// Segments after the end of the log, which contain no acknowledged batch.
+    /// The numbers of the log files that come after the last file with valid records. Such a file
+    /// was usually created in advance and never used. Recovery deletes these files.
     unused: Vec<u64>,
-    /// The last frame and its position.
+    /// The header and the position of the newest valid log record that the scan has read so far.
     last_frame: Option<(FrameMeta, Position)>,
-    /// The end of the last frame.
+    /// The position just after the newest valid log record that the scan has read so far.
     end: Position,
     frame_count: u64,
     entries: Vec<LogEntry>,
@@ -217,7 +224,8 @@ struct Scan {
     /// The Raft index just before the first of `entries`. It is `None` until recovery has read
     /// either an entry or a record that restarts the log after a snapshot.
     base_index: Option<u64>,
-    /// The end of the non-zero bytes after the last frame, in the last segment.
+    /// A write that a crash interrupted may have left bytes after the last valid record of the log.
+    /// This is the file offset at which those bytes end. Recovery overwrites them with zeroes.
     garbage_end: u64,
 }
 
@@ -247,7 +255,9 @@ fn scan_segments(
                 return Err(corrupt(&file, 0, "its header is invalid"));
             }
         };
-        // A segment gets its name only after its length is durable, so any other length is damage.
+        // A log file is created at its full length under a temporary name, and is synced before it
+        // is renamed. So a crash cannot explain a length that differs from `capacity_bytes` in the
+        // file's header, and the file must be damaged.
         if bytes.len() as u64 != capacity_bytes {
             return Err(corrupt(&file, bytes.len() as u64, "its length has changed"));
         }
@@ -271,8 +281,9 @@ impl Scan {
         let mut offset = FRAMES_OFFSET;
         while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
             if is_past_end_of_log {
-                // An earlier log file had no records, so the log ended there, and this record must
-                // not be used. If the record's header shows that data after that end had been
+                // An earlier log file had no valid records. The writer never leaves a file empty
+                // and moves on to the next, so the readable log ends at that file, and this record
+                // must not be used. If the record's header shows that data after that end had been
                 // synced, then data was lost. The call to `synced_past` below detects that, and
                 // recovery then fails.
                 break;
@@ -302,9 +313,10 @@ impl Scan {
         }
         let is_oldest_segment = self.segments.is_empty();
         if is_oldest_segment && self.frame_count == 0 && segment.number != FIRST_SEGMENT {
-            // The oldest log file has no records, which is valid only for file number 1 of a new
-            // log. Compaction cannot be the cause, because it always keeps the newest record for
-            // its Raft hard state. So data has been lost.
+            // The oldest log file has no records. That is valid only in a new log, whose first file
+            // has the number 1. In any other log, the oldest file was once written to: files are
+            // filled in order, and compaction never deletes the file with the newest record. So
+            // data has been lost.
             return Err(corrupt(
                 file,
                 offset,
@@ -321,7 +333,12 @@ impl Scan {
         Ok(())
     }
 
-    /// Records in `current` and in all earlier segments which of their entries a frame replaces.
+    /// Takes note of the entries that a log record overwrites, as when a new Raft leader replaces a
+    /// follower's uncommitted entries. `meta` and `entries` are the record that recovery has just
+    /// read from the log file `current`.
+    ///
+    /// The overwritten entries are marked as obsolete in `current` and in all earlier files, so
+    /// that they do not keep compaction from deleting those files.
     fn supersede_replaced(
         &mut self,
         current: &mut Segment,
@@ -349,12 +366,14 @@ impl Scan {
     fn damaged_batch(&self, synced: Position, file: &str, offset: u64) -> OpenError {
         let reason = "a later batch proves that this one was durable";
         if self.last_frame.is_none() {
-            // No valid record has been read at all. So report the damage at `offset` in `file`, the
-            // place where the caller failed to read one.
+            // Choose which file and offset the error names as corrupt. That is normally derived
+            // from the last valid record, but the log has none. So name `offset` in `file`, where
+            // the caller has just failed to read a record.
             corrupt(file, offset, reason)
         } else if synced.segment == self.end.segment {
-            // The synced data ends in the same log file as the last valid record. So the damaged
-            // record is the one right after that valid record, at `self.end`.
+            // Some data that had been synced is unreadable, and the error must say where. That data
+            // ends in the same log file as the last valid record. Records are stored back to back,
+            // so the first unreadable one starts where the last valid one ends, at `self.end`.
             corrupt(
                 &segment_file::name(self.end.segment),
                 self.end.offset,
@@ -368,7 +387,9 @@ impl Scan {
         }
     }
 
-    /// Checks that a valid frame directly follows the last one. Otherwise batches are missing.
+    /// Checks that the log record with the header `meta` is the direct successor of the record that
+    /// was read before it. If it is not, records are missing in between, and the log is reported as
+    /// corrupt.
     fn check_order(
         &self,
         meta: &FrameMeta,
@@ -405,7 +426,11 @@ impl Scan {
         Err(corrupt(&file, offset, OUT_OF_PLACE))
     }
 
-    /// Adds the entries of one frame to those read so far, replacing any that it overwrites.
+    /// Adds `entries`, the Raft entries of one log record, to those that recovery has read so far.
+    ///
+    /// The record may repeat earlier indexes, because a new leader can overwrite a follower's
+    /// uncommitted entries. The entries read so far are then discarded from the first repeated
+    /// index on.
     fn apply(
         &mut self,
         meta: &FrameMeta,

@@ -83,13 +83,17 @@ impl SnapshotDownload {
         Ok(())
     }
 
-    /// Syncs and verifies the file, and gives it its final name. Then removes old snapshots as
-    /// [`super::write`] does. The returned reader is at the first chunk. The caller must next
-    /// append a batch that resets the log to the snapshot; after a crash, recovery does that.
+    /// Syncs and verifies the downloaded file, and gives it its final name. Then removes old
+    /// snapshots as [`super::write`] does. The returned reader is at the first chunk.
+    ///
+    /// The caller must next discard the Raft log's old entries, by appending a batch whose `reset`
+    /// field is the snapshot's index. If the process crashes before that, the next start discards
+    /// them.
     ///
     /// # Errors
-    /// If the file is incomplete, damaged or another snapshot, or the disk fails. The temporary
-    /// file is removed then. The process must stop if [`SnapshotError::is_fatal`] is true.
+    /// If the file is incomplete or damaged, if its index or term is not the expected one, or if
+    /// the disk fails. The temporary file is removed then. The process must stop if
+    /// [`SnapshotError::is_fatal`] is true.
     pub fn finish(
         self,
         disk: &mut dyn Disk,

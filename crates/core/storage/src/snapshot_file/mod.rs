@@ -245,7 +245,7 @@ pub fn verify(disk: &dyn Disk, file: &str) -> Result<SnapshotMeta, SnapshotError
     Ok(meta)
 }
 
-/// Reads the chunks of a snapshot in order. Each call gets the disk as an argument.
+/// Reads the chunks of a snapshot file in order.
 #[derive(Debug, Clone)]
 pub struct SnapshotReader {
     file: String,
@@ -508,8 +508,9 @@ impl Checksums {
         }
     }
 
-    /// Adds the next chunk and returns its checksum. That includes the chunk's position, so that
-    /// reordered chunks are detected.
+    /// Adds the next chunk to the totals of the file, and returns the chunk's own checksum. The
+    /// checksum covers the chunk's sequence number as well as `payload`, so that a reader detects
+    /// chunks that are out of order.
     fn add(&mut self, payload: &[u8]) -> u32 {
         let seed = crc32c::crc32c_append(self.seed, &self.chunks.to_le_bytes());
         self.chunks += 1;

@@ -53,8 +53,9 @@ pub(crate) struct LogState {
     /// True if the log is empty, or ends with a closing frame (an empty record that tells crash
     /// recovery that the record before it was synced).
     pub closed: bool,
-    /// True if recovery has discarded the log's entries in favour of a snapshot, and this reset has
-    /// yet to be written to the log. Without it, a later recovery would not find the same state.
+    /// True if crash recovery has discarded the log's entries in favour of a snapshot, but only in
+    /// memory so far. A record that says so must still be written to the log, or the next start
+    /// would not find the same state.
     pub reset_due: bool,
 }
 
@@ -74,7 +75,8 @@ impl LogState {
     }
 }
 
-/// The content of the next frame.
+/// A record (*frame*) that is about to be appended to the log: Raft's hard state, and a batch of
+/// entries, which may be empty.
 struct NewFrame<'a> {
     /// Any combination of `FLAG_CLOSING` and `FLAG_RESET`.
     flags: u8,
@@ -129,12 +131,15 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered))
     }
 
-    /// Makes a batch durable with one write and one sync. More disk calls are needed only if the
-    /// segment is full and the next one is not prepared. On a full disk, the reserved ballast file
-    /// is released if that makes room, so check [`Wal::is_space_low`] after each batch.
+    /// Makes a batch durable, normally with one write and one sync.
+    ///
+    /// If the disk is full, the log gains room by deleting a dummy file that it keeps for this
+    /// purpose. So check [`Wal::is_space_low`] after each batch, and while that is true, admit only
+    /// commands that free space.
     ///
     /// # Errors
-    /// See [`AppendError`]. A reset also returns `Fatal` if the old segments cannot be removed.
+    /// See [`AppendError`]. A batch with `reset` set discards all earlier entries, and also fails
+    /// with `Fatal` if the files with those entries cannot be deleted.
     pub fn append(&mut self, batch: &Batch) -> Result<(), AppendError> {
         if batch.is_empty() {
             return self.check_usable();
@@ -188,8 +193,9 @@ impl<D: Disk> Wal<D> {
         let through_index = through_index.min(self.state.last_index);
         snapshot_file::remove_before(&mut self.disk, through_index)?;
         self.state.compacted_index = self.state.compacted_index.max(through_index);
-        // Keep the segment of the last frame even if a new empty one is active: only that frame
-        // contains the newest hard state.
+        // Delete only the log files before `synced.segment`, which is the file with the newest
+        // record. That file must stay even if the snapshot covers all its entries, because the
+        // newest record holds Raft's current term, vote and commit index.
         let LogState {
             segments,
             synced,
@@ -257,9 +263,10 @@ impl<D: Disk> Wal<D> {
 
     /// Makes the result of crash recovery durable, so that the next start finds the same state.
     ///
-    /// If recovery has replaced the log's entries with a snapshot, this appends a reset record. It
-    /// also ensures that the log ends with an empty record, which tells the next recovery that all
-    /// earlier records were synced.
+    /// A server may have crashed after saving a snapshot from the leader, but before discarding its
+    /// outdated log entries. Recovery has then discarded the entries in memory, and this appends a
+    /// record that says so. In every case, the log afterwards ends with an empty record, which
+    /// tells the next recovery that all earlier records were synced.
     fn persist_recovery(&mut self) -> Result<(), AppendError> {
         if self.state.reset_due {
             self.write_frame(&self.empty_frame(FLAG_CLOSING | FLAG_RESET))?;
@@ -304,7 +311,8 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Refuses a batch that would leave a gap, replace committed entries, or commit too far.
+    /// Refuses a batch that would leave a gap in the entry indexes, overwrite a committed entry, or
+    /// move the commit index past the last entry.
     fn check_batch(&self, batch: &Batch, hard_state: HardState) -> Result<(), AppendError> {
         let mut last_index = self.state.last_index;
         let mut committed = self.state.compacted_index.max(self.state.hard_state.commit);
@@ -440,7 +448,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Updates the state after a frame became durable.
+    /// Updates `self.state`, the log's bookkeeping in memory, after the record `new` has been
+    /// written and synced. `end_offset` is where the record ends in its file.
     fn record_frame(&mut self, new: &NewFrame<'_>, end_offset: u64) {
         let state = &mut self.state;
         let first_index = new.entries.first().map(|entry| entry.index);

@@ -19,14 +19,19 @@ struct AdminPath<'a> {
     name: &'static str,
     /// The setting or flag that gives `address`, for error messages.
     setting: &'static str,
-    /// The address to listen on, or empty if the path is not exposed.
+    /// The address of an extra listener that forwards requests for `path` to Envoy's admin port. If
+    /// this is empty, no such listener is created.
     address: &'a str,
     path: PathMatch,
     action: RouteAction,
 }
 
-/// Adds a listener for each path that a setting exposes, and the clusters that they forward to.
-/// `admin` is the address of Envoy's admin port.
+/// Adds the listeners that let outside clients reach single paths of Envoy's admin port, such as
+/// `/ready` or `/stats`. A path gets a listener if the user has configured an address for it, for
+/// example with `envoy_stats_bind_addr`.
+///
+/// Also adds the clusters to which those listeners forward. `admin` is the address of the admin
+/// port.
 pub(super) fn add(
     resources: &mut StaticResources,
     config: &ProxyConfig,

@@ -110,14 +110,15 @@ pub(super) struct Locality {
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(super) enum NodeMetadata {
-    /// For a proxy in the service mesh.
+    /// The node metadata that an Envoy proxy in the service mesh sends to its xDS server.
     Proxy {
         namespace: &'static str,
         partition: &'static str,
     },
     /// For an Envoy outside the mesh, which gets the clusters of `services`, or all if it is empty.
     Edge { services: Vec<String> },
-    /// For a gRPC client without a proxy, with its ACL token.
+    /// The node metadata that a gRPC application sends when it uses xDS directly, without a proxy.
+    /// `token` is the application's ACL token.
     Grpc { token: String },
 }
 

@@ -50,17 +50,19 @@ pub struct ProxyOptions<'a> {
     pub admin_log: &'a str,
     /// The address at which Envoy's `/ready` endpoint is exposed, or empty for none.
     pub ready_address: &'a str,
-    /// A local port to which Envoy forwards requests for Prometheus metrics. If it is empty, Envoy
-    /// serves its own metrics.
+    /// The local port of another program that serves Prometheus metrics in Envoy's place. Envoy
+    /// forwards requests for metrics to that port. If this is empty, Envoy serves its own metrics.
     pub metrics_backend_port: &'a str,
     pub metrics_path: &'a str,
-    /// True if metrics also get the older tags, whose names lack `destination`.
+    /// True if the metrics of upstream clusters also get Consul's deprecated labels, such as
+    /// `consul.service` in addition to `consul.destination.service`.
     pub has_deprecated_tags: bool,
     /// Reads an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
 
-/// A client without a sidecar.
+/// The identity of an xDS client that calls services directly, outside the service mesh. It is
+/// either a gRPC application or a standalone Envoy.
 #[derive(Clone, Copy)]
 pub struct DirectNode<'a> {
     pub id: &'a str,

@@ -27,7 +27,9 @@ const CLUSTER_TEMPLATE: &str = concat!(
     r"<service:[^.~]+>\.<namespace:default>\.<datacenter:[^.]+>>",
     r"\.<routing_type:internal|query>\.<trust_domain:[^.]+>>\.consul\.)",
 );
-/// Like `CLUSTER_TEMPLATE`, but for the metrics of the listener for an upstream.
+/// A template for the regular expressions that extract labels, such as the service and the
+/// datacenter, from the name of an upstream listener's metric. `<LABEL:` opens the group that
+/// captures the value of a label, and `>` closes it.
 const UPSTREAM_TEMPLATE: &str = concat!(
     r"^(?:tcp|http)\.upstream\.",
     r"(<service:[^.]+>\.<namespace:default>\.<partition:default>\.<datacenter:[^.]+>\.)",
@@ -127,8 +129,11 @@ fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> St
     }
 }
 
-/// Builds one tag for each label in a regex template. Envoy removes the regex's first group from
-/// the metric's name, and takes the second group as the label's value.
+/// Builds the rules (Envoy's `StatsTag`) by which Envoy extracts labels from the names of metrics.
+///
+/// `template` is a regular expression with a group of the form `<LABEL:pattern>` for each label.
+/// Each label gets one rule with its own copy of the expression. Envoy removes that copy's first
+/// capture group from the metric's name, and takes the second as the label's value.
 fn extracted_tags(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
     labels_in(template).map(move |label| StatsTag {
         tag_name: format!("{prefix}.{label}"),
@@ -137,7 +142,8 @@ fn extracted_tags(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag
     })
 }
 
-/// Returns each `LABEL` that a regex template marks with `<LABEL:`.
+/// Returns the names of the metric labels in `template`, a regular expression that has a group of
+/// the form `<LABEL:pattern>` for each label. For example, `<service:[^.]+>` yields `service`.
 fn labels_in(template: &str) -> impl Iterator<Item = &str> {
     template
         .split('<')

@@ -17,7 +17,8 @@ macro_rules! message {
         $(built.$field = message!(@value $field $($value)?).into();)*
         built
     }};
-    // These internal rules choose a field's value: the variable of that name, or the expression.
+    // These two internal rules produce the value of one field. If the caller wrote `field` alone,
+    // the value is the local variable `field`. If the caller wrote `field: value`, it is `value`.
     (@value $field:ident) => { $field };
     (@value $field:ident $value:expr) => { $value };
 }

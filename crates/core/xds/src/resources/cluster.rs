@@ -95,9 +95,12 @@ fn http_options(target: &Target, reuse_time: Option<Duration>) -> ProtocolOption
     })
 }
 
-/// Returns circuit breakers that never trip, for clusters that carry a proxy's inbound calls. No
-/// setting could raise the limits of such a cluster, and the listener already enforces
-/// `MaxInboundConnections`.
+/// Returns circuit breakers that never trip, for the Envoy clusters to which a proxy forwards its
+/// inbound calls.
+///
+/// Envoy's default breakers would cap the number of connections and requests, and users have no
+/// setting to raise that cap for these clusters. Users limit inbound traffic with
+/// `MaxInboundConnections` instead, which the listener enforces.
 pub(super) fn without_limits() -> CircuitBreakers {
     let unlimited = Some(UNLIMITED.into());
     circuit_breakers(&UpstreamLimits {
@@ -112,8 +115,9 @@ pub(super) fn without_limits() -> CircuitBreakers {
 /// that gRPC supports in all languages.
 pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cluster {
     let mut cluster = base_cluster(name, target);
-    // With xDS, gRPC by default fails all calls beyond 1,024 concurrent ones. Lift that limit,
-    // since a channel to a plain address has none.
+    // A gRPC client that uses xDS fails all calls beyond 1,024 concurrent ones by default. Without
+    // xDS it has no such limit. Lift the limit, so that an application does not start to fail calls
+    // when it switches to xDS.
     let unlimited = message!(Thresholds {
         max_requests: UNLIMITED
     });

@@ -30,11 +30,13 @@ pub(super) struct Endpoints {
 /// with the lowest `Rank`. The fields are compared in order.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// True if the instance is reported to Envoy as degraded. Envoy then avoids it as long as any
-    /// failover target has a healthy instance. Only `of_proxy` sets this.
+    /// True if the instance is reported to Envoy as degraded, so that Envoy avoids it as long as
+    /// any failover target has a healthy instance. Sidecars and gateways get this mark for
+    /// instances that may be down because their agents are unreachable.
     is_degraded: bool,
-    /// True if the catalog reports the instance as unhealthy, but it is still sent to Envoy because
-    /// its agent may only be restarting.
+    /// True if the instance is not healthy in the catalog, but probably only because its agent is
+    /// unreachable or restarting. When a service has no healthy instance left, such instances are
+    /// still sent to Envoy for a grace period, since they may well work.
     is_agent_away: bool,
     /// 0 for an instance of the requested service, 1 for an instance of its first failover
     /// destination, and so on. For a sidecar or gateway this is always 0, because such a proxy gets
@@ -68,13 +70,13 @@ impl Endpoints {
     pub fn of_proxy(pool: Option<&Pool>) -> Endpoints {
         let no_zone = "";
         let mut endpoints = Endpoints::of_direct(pool.as_slice(), no_zone);
-        // Some instances are still sent to Envoy although their agents are unreachable. Envoy
-        // should prefer a healthy failover destination to them. A low priority cannot achieve that,
-        // because each destination is a separate Envoy cluster, and priorities count only within
-        // one cluster. So mark these instances as degraded.
+        // If a service has no healthy instance left, the list consists of instances that may still
+        // work although their agents are unreachable (`is_agent_away`). Envoy should prefer a
+        // healthy failover destination to them. Each destination is a separate Envoy cluster, and a
+        // low priority would count only within one cluster. So mark the instances as degraded:
+        // Envoy uses degraded instances only after the healthy ones of all failover clusters.
         //
-        // The list needs no new sorting, because `is_agent_away` is the same for all instances in
-        // it.
+        // Either all instances in the list get the mark or none does, so the list stays sorted.
         for (rank, _) in &mut endpoints.ranked {
             rank.is_degraded = rank.is_agent_away;
         }

@@ -16,7 +16,8 @@ pub(super) struct HeaderChanges {
 }
 
 impl HeaderChanges {
-    /// Combines several layers of edits, which apply in the given order.
+    /// Merges several sets of header edits, such as those of a router and of a splitter, into one.
+    /// The result has the same effect as applying the sets in `layers` one after the other.
     pub fn of<'a>(layers: impl Iterator<Item = &'a HeaderEdits>) -> HeaderChanges {
         let mut changes = HeaderChanges::default();
         for edits in layers {

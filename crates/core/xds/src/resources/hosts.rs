@@ -7,11 +7,15 @@ use crate::messages::{Route, VirtualHost, message, regex};
 
 const ANY_HOST: &str = "*";
 
-/// Groups routes into virtual hosts. Each route comes with its host pattern, the most specific
-/// first. The caller must set `ignore_port_in_host_matching` on the route table.
+/// Groups routes into Envoy's virtual hosts. Each route comes with its host pattern, the most
+/// specific first.
+///
+/// The caller must set `ignore_port_in_host_matching` on the route table. Otherwise a request for
+/// `example.com:8080` would not match the virtual host `example.com`.
 pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
-    // Envoy's virtual hosts allow only one wildcard in a name, and a port would need a second one.
-    // So if any pattern has a port, each route matches its host with a regular expression instead.
+    // Envoy is configured to ignore a request's port when it chooses a virtual host, so a virtual
+    // host cannot express a pattern with a port. If any pattern has one, put all routes into a
+    // single virtual host, and let each route test the request's host with a regular expression.
     if routes.iter().any(|(pattern, _)| pattern.contains(':')) {
         let routes: Vec<_> = routes.into_iter().map(with_host_condition).collect();
         return vec![message!(VirtualHost {

@@ -9,16 +9,17 @@ use tribune_mesh_model::plan::Role;
 
 use crate::messages::{self, HttpManager, duration};
 
-/// The default of `LeafCertTTL`, which is assumed for a proxy that gets no certificate from its
-/// agent.
+/// The time limits of Envoy's connections are computed from the lifetime of the proxy's
+/// certificate. If the agent has sent no certificate, they are computed from this value, the
+/// default of the setting `LeafCertTTL`.
 const DEFAULT_CERTIFICATE_LIFE: Duration = Duration::from_secs(72 * 3600);
 /// A TCP connection or a request may last for a tenth of a certificate's lifetime. Certificates are
 /// normally renewed before their last tenth begins, so a connection does not outlive the
 /// certificate that it was opened with.
 const STREAM_DIVISOR: u32 = 10;
-/// Envoy checks the certificates of a mesh connection only in the TLS handshake, so it must not
-/// reuse a connection for too long. An HTTP connection accepts new requests only for the lifetime
-/// of the proxy's certificate divided by this number, which is a twentieth of that lifetime.
+/// An HTTP connection accepts new requests only for a twentieth of the lifetime of the proxy's
+/// certificate. Envoy checks certificates only in the TLS handshake, so a connection that was
+/// reused for too long could outlive its certificate.
 const REUSE_DIVISOR: u32 = 2 * STREAM_DIVISOR;
 /// Shorter certificate lifetimes are rounded up to this value. Connection timeouts are fractions of
 /// the lifetime, and Envoy rejects timeouts that are close to zero.
@@ -43,7 +44,8 @@ impl Lifetimes {
         }
     }
 
-    /// How long an HTTP connection takes new requests.
+    /// Returns for how long an HTTP connection may be reused for new requests. The limit keeps a
+    /// connection from outliving the certificate with which it was opened.
     pub fn for_new_requests(self) -> messages::Duration {
         duration((self.certificate_life / REUSE_DIVISOR).into()).unwrap_or_default()
     }
@@ -65,8 +67,9 @@ impl Lifetimes {
         options.max_stream_duration = Some(self.for_streams());
         if role == Role::Inbound {
             options.max_connection_duration = Some(self.for_new_requests());
-            // Otherwise Envoy may close an idle HTTP/1 connection just as the client sends a
-            // request.
+            // By default, Envoy closes an idle HTTP/1 connection that reaches its maximum duration.
+            // A request that the client sends at that moment would fail. With this flag, Envoy
+            // waits for the next request, and closes the connection after responding to it.
             manager.http1_safe_max_connection_duration = true;
         }
     }

@@ -65,8 +65,11 @@ impl Listeners<'_> {
         snapshot.add(&name, listener);
     }
 
-    /// Builds the resource of a listener, and adds the listener's routes and clusters to the
-    /// snapshot. A second call for the same listener adds identical ones, which changes nothing.
+    /// Builds the xDS resource of a listener, and adds the listener's route tables and clusters to
+    /// `snapshot`.
+    ///
+    /// A listener with an access log is built twice, to have a fallback without the log. The second
+    /// call adds the same route tables and clusters again, which leaves `snapshot` unchanged.
     fn build(
         &self,
         name: &str,
@@ -211,9 +214,11 @@ impl Listeners<'_> {
         }
     }
 
-    /// Builds an ingress gateway's filter chain for connections from trusted proxies. With one
-    /// trusted hop, Envoy keeps `X-Forwarded-Proto`, and takes the client's address from
-    /// `X-Forwarded-For`.
+    /// Builds an ingress gateway's filter chain for connections from trusted proxies, such as a
+    /// load balancer in front of the gateway.
+    ///
+    /// The chain sets `xff_num_trusted_hops` to 1. That makes Envoy keep the `X-Forwarded-Proto`
+    /// header, and take the client's address from `X-Forwarded-For` instead of from the connection.
     fn trusted_chain(
         &self,
         planned: &Listener,
@@ -321,8 +326,11 @@ impl Listeners<'_> {
         }
     }
 
-    /// Encodes a copy of a route table as an xDS resource. For an inbound listener, the copy also
-    /// gets the local idle timeout, and the intentions of the service that `site` describes.
+    /// Encodes a copy of `table` as an xDS resource.
+    ///
+    /// An inbound listener forwards requests to the service behind the proxy, which `site`
+    /// describes. For such a listener, the copy also gets that service's intentions as RBAC rules,
+    /// and the idle timeout from the proxy setting `local_idle_timeout_ms`.
     fn with_intentions(&self, table: &messages::RouteTable, role: Role, site: &Site) -> Resource {
         let mut table = table.clone();
         if role == Role::Inbound {

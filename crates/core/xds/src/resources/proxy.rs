@@ -22,9 +22,11 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
     };
     let mut snapshot = Snapshot::default();
     // The agent may have computed only a part of the proxy's configuration, such as the inbound
-    // listeners. Envoy must then keep the other resources that it already has. The exception is old
-    // listeners whose names start with one of `listener_prefixes`, which Envoy is told to remove if
-    // `plan` lacks them.
+    // listeners. Envoy must then keep the other resources that it already has.
+    //
+    // But Envoy must still close the listeners that are known to be obsolete, such as an inbound
+    // listener on an old port. `replaced_by` returns the name prefixes of the listeners for which
+    // `plan` is complete. Envoy is told to remove a listener with such a prefix if `plan` lacks it.
     if plan.is_partial {
         snapshot.is_partial = true;
         snapshot.listener_prefixes = listener::replaced_by(plan);
@@ -94,11 +96,12 @@ impl Clusters<'_> {
         }))
     }
 
-    /// Returns the name that Consul gives to the cluster of a target.
+    /// Returns the name that Consul gives to the Envoy cluster for `target`, a destination to which
+    /// the proxy forwards traffic.
     ///
-    /// A target in the mesh is named after the SNI name that this proxy sends. One behind a
-    /// terminating gateway is named after `site_server_name`, which the gateway's callers send.
-    /// Both SNI names end in a dot.
+    /// For a service in the mesh, the name is the SNI name that this proxy sends, followed by the
+    /// trust domain. For a service behind a terminating gateway, it is `site_server_name`, the SNI
+    /// name that the gateway's callers send, followed by the trust domain.
     fn cluster_name(&self, target: &Target, listener: &Listener, site_server_name: &str) -> String {
         let domain = self.trust_domain;
         let source = &target.source;
@@ -138,10 +141,11 @@ impl Clusters<'_> {
             }
             _ => tls::to_outside(target),
         };
-        // We may not know the target's real instances yet. The list may still be loading, or the
-        // agents that register the instances may be restarting. In those cases, mark the Envoy
-        // cluster and its endpoints as placeholders. An Envoy that reconnects with working versions
-        // of these resources is not sent placeholders, and so keeps what it has.
+        // We may not know the destination's instances yet, because the list is still loading or
+        // their agents are restarting. The Envoy cluster and its endpoints are then built without
+        // instances, and marked as placeholders. A newly started Envoy gets the placeholders, so
+        // that it can finish starting. An Envoy that has reconnected does not, and keeps the
+        // working versions that it already has.
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
         // Limit how long Envoy reuses a TLS connection for new requests, so that the connection
         // does not outlive the certificate with which it was opened. Connections without TLS need
@@ -173,9 +177,10 @@ impl Clusters<'_> {
                 ..cluster.into()
             }
         });
-        // The endpoints resource is added even for a cluster that lists its host names inline,
-        // because Envoy may still be waiting for the endpoints of an earlier version of that
-        // cluster.
+        // A cluster that lists host names inline needs no separate endpoints resource, but add one
+        // anyway. An earlier version of the cluster may have used such a resource, and Envoy may
+        // have requested it. Envoy accepts no further cluster updates until that request is
+        // answered.
         if pool.is_some() {
             endpoints.drop_host_names();
             snapshot.add(

@@ -21,9 +21,12 @@ use super::spellings::{
 use super::{matchers, tls};
 use crate::messages::{Permission, Principal, Principals, Rbac, StringMatcher, message};
 
-/// Consecutive permissions of an intention with the same action (allow or deny) form a run. Up to
-/// this many runs are translated into one flat list of matchers, and longer lists are split into
-/// nested halves. The limit is more than a person would write for one caller.
+/// The longest list of allow and deny rules that is translated for Envoy in one piece. Consecutive
+/// permissions of an intention that have the same action count as one rule (a `Run`).
+///
+/// In Envoy's form, each allow rule must repeat all deny rules before it, so the output grows
+/// quadratically. A longer list is therefore split into halves, which are translated separately.
+/// Intentions that people write by hand stay below this limit.
 const FLAT_RUNS_MAX: usize = 16;
 
 /// Translates the intentions of one service into Envoy RBAC policies. Envoy allows a call only if
@@ -191,11 +194,12 @@ impl Run {
     }
 }
 
-/// Translates ordered runs into Envoy matchers. A request matches at least one of the returned
-/// matchers if it matches all of `required`, and the first run that applies to it allows it.
+/// Translates an ordered list of allow and deny rules (`runs`), in which the first matching rule
+/// wins, into Envoy matchers. A request is allowed if it satisfies any one of the returned
+/// matchers. `required` holds extra conditions that every allowed request must meet.
 ///
-/// For example, the runs "deny A, allow B, deny C, allow D" give the two matchers "not A and B" and
-/// "not A and not C and D".
+/// For example, the rules "deny A, allow B, deny C, allow D" give the two matchers "not A and B"
+/// and "not A and not C and D".
 fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
     // `runs` is an ordered list of allow and deny rules, in which the first match wins. Envoy's
     // matchers are unordered, so each allow rule must repeat all deny rules before it, and the
@@ -225,8 +229,9 @@ fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
         match run {
             Run::Deny(matches) => required.push(not(matches.clone())),
             Run::Allow(matches) => {
-                // Allow the requests that satisfy everything in `required`, and also `matches`. If
-                // `matches` is `None`, this rule applies to all requests, and its slice is empty.
+                // This allow rule takes effect for a request that meets the rule's own condition
+                // (`matches`), and that no earlier deny rule has matched (`required`). `matches` is
+                // `None` for a rule without a condition, and then only `required` is tested.
                 alternatives.push(all([&required, matches.as_slice()].concat()))
             }
         }
@@ -266,10 +271,12 @@ fn request_matcher(condition: &RequestCondition, denies: bool) -> Principal {
 }
 
 /// Returns true if `test` is a regular expression that restricts how a path may end, such as
-/// `/[^/]+[.]css`.
+/// `/[^/]+[.]css`. An intention that allows such paths needs an extra check, because a client could
+/// append `;.css` to a forbidden path.
 ///
-/// An expression counts as unrestricted if it ends in `.*` or `.+`, after any trailing `$`, `)` and
-/// `?` are removed. So the result is false for `/api(/.*)?$`.
+/// An expression accepts any ending if its last part is `.*` or `.+`. That part may be inside an
+/// optional group or before an anchor, as in `/api(/.*)?$`, so trailing `$`, `)` and `?` are
+/// ignored.
 fn constrains_suffix(test: &TextTest) -> bool {
     let TextTest::Regex(pattern) = test else {
         return false;

@@ -131,9 +131,12 @@ pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
     }
 }
 
-/// Builds a route that answers 400 to paths that would match `route` except for extra slashes, such
-/// as `//admin` for `/admin`. It also matches the normal spelling, so it must be placed after
-/// `route`. Returns `None` if `route` matches every path.
+/// Builds a route that keeps clients from bypassing `route` with extra slashes. For example,
+/// `//admin` does not match a route for `/admin`, but the application behind the proxy may treat
+/// both paths alike. The new route answers such requests with status 400.
+///
+/// Its pattern accepts any number of slashes, and so matches `/admin` too. Place it after `route`,
+/// so that `route` gets those requests first. Returns `None` if `route` matches every path.
 fn refusal_of_extra_slashes(route: &Route) -> Option<Route> {
     let condition = route
         .r#match

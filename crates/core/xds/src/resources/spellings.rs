@@ -79,7 +79,9 @@ pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
 /// Intentions that deny a path use this. For example, the exact path `/a/b` then also matches
 /// `//a%2Fb` and `/a;v=1/b;v=2`.
 pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
-    // A path matcher has only one of `safe_regex`, `exact` and `prefix`. The others are empty.
+    // Express the matcher as a regular expression, `original`, which is widened below. Only one of
+    // the fields `safe_regex`, `exact` and `prefix` is set. So if there is no regex, joining
+    // `exact` and `prefix` yields whichever of the two is set.
     let original = path
         .safe_regex
         .as_ref()
@@ -104,9 +106,10 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
             _ => with_escapes(atom),
         }
     });
-    // Choose what may come after the matched part of the request path. If the original matcher
-    // tests for a prefix, anything may follow. If it is an exact path or a regular expression, only
-    // path parameters such as `;v=1` may follow.
+    // Envoy matches a regular expression against the whole request path, so the expression must
+    // also say what may follow `pattern`. If the matcher `path` tests for a prefix, anything may
+    // follow. Otherwise only path parameters such as `;v=1` may follow, because many applications
+    // ignore them.
     let ending = if path.prefix.is_empty() {
         PARAMETERS
     } else {
@@ -118,9 +121,9 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
 /// Widens a header matcher so that it matches any one value of a repeated header. Envoy joins those
 /// values with commas before it matches them.
 pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
-    // This function makes the header test of a deny rule match more values, so that callers cannot
-    // evade the rule. An inverted test denies the requests that do not match, so the same change
-    // would let more requests through. Leave an inverted test as it is.
+    // This function widens the header test of a deny rule, so that the rule denies more requests.
+    // An inverted test denies the requests whose header does not match, so widening it would deny
+    // fewer. Leave an inverted test as it is.
     if header.invert_match {
         return header;
     }
@@ -128,7 +131,9 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
         return header;
     };
     let value = match &matcher.safe_regex {
-        // Keep every atom as it is. This only removes the anchors.
+        // This regular expression becomes part of a longer one below, in which anchors such as `^`
+        // and `$` would prevent a match. `rewritten` removes the anchors, and `str::to_owned` makes
+        // it copy everything else unchanged.
         Some(pattern) => rewritten(&pattern.regex, &mut str::to_owned),
         None if !matcher.exact.is_empty() => escape(&matcher.exact),
         // A test for a substring already finds a match in any value of a repeated header, because
@@ -198,7 +203,9 @@ fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
     text
 }
 
-/// Visits a parsed `pattern` from left to right, and copies it to `text` with the replacements.
+/// Rewrites the regular expression `pattern` into `text` while visiting its syntax tree. Each
+/// character and character class is replaced by what `replace` returns for it. Anchors are removed,
+/// so that the result can become part of a longer expression.
 struct Rewriter<'a> {
     pattern: &'a str,
     replace: &'a mut dyn FnMut(&str) -> String,

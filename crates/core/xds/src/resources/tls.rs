@@ -75,7 +75,9 @@ pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     }
 }
 
-/// Returns a different spelling of the same path, with `./` before the file name.
+/// Returns `path` with `./` inserted before the file name, which names the same file. Envoy does
+/// not read a TLS secret's files again if it is sent identical bytes twice, so a retry uses this
+/// spelling to force a new read.
 fn with_dot_segment(path: &str) -> String {
     match path.rsplit_once('/') {
         Some((directory, name)) => format!("{directory}/./{name}"),
@@ -265,7 +267,8 @@ fn socket_with_files(target: &Target, expected_name: Option<&str>) -> TransportS
             sds_config: ads()
         })
     });
-    // The secret of the CA file comes first. The client certificate follows, if there is one.
+    // Envoy loads each TLS file through an SDS resource, which it calls a secret. `secrets` yields
+    // the one for the CA file first, and then the one for the client certificate, if there is one.
     let ca_secret = secrets.next();
     let mut matchers = Vec::new();
     if let Some(exact) = expected_name {

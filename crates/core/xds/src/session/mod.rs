@@ -45,8 +45,9 @@ pub struct Session {
     /// The Envoy clusters that the client's routes have stopped using, each with the time at which
     /// it is due to be removed from the client.
     unused_clusters: SortedMap<String, Duration>,
-    /// True if the client must learn about new clusters before its routes use them, as grpc-go
-    /// must. See the `preview` module.
+    /// True for a client such as grpc-go, which fails calls if it gets routes to clusters that it
+    /// has not loaded yet. Before new routes, such a client is sent a *preview*: its old routes,
+    /// plus dummy routes that make it load the new clusters.
     pub needs_preview: bool,
 }
 
@@ -57,15 +58,16 @@ pub enum Reaction {
     Rejected(ResourceType, String),
 }
 
-/// The new or changed resources of one type that can be sent now.
+/// The new or changed xDS resources of one type that are ready to be sent to the client. A resource
+/// is not ready until the client has the Envoy clusters that it refers to.
 struct DueResources {
     resources: Resources,
-    /// False if some resources cannot be sent yet, because the client does not have the Envoy
-    /// clusters that they refer to.
+    /// False if some resources are held back, because the client does not have the Envoy clusters
+    /// that they refer to.
     ///
-    /// While this is false, the client is not told to remove any listeners or clusters. If its
-    /// first response with listeners or clusters would be empty, that response is postponed. The
-    /// flag has no effect for other resource types.
+    /// While this is false, the client is not told to remove old listeners or clusters, because
+    /// their replacements may be among the resources that are held back. Nor is it sent an empty
+    /// first list of listeners or clusters, because it would start without a configuration.
     is_all_sendable: bool,
 }
 
@@ -133,9 +135,9 @@ impl Session {
     pub fn respond(&mut self, snapshot: &Snapshot, now: Duration) -> Vec<Response> {
         self.note_unused_clusters(snapshot, now);
         // If the client rejected a TLS secret that has since been deleted, forget the rejection
-        // now. It would otherwise remain until the client unsubscribes from the secret. That can
-        // take a while, because unused clusters still refer to the secret and are removed with a
-        // delay.
+        // now. Otherwise the operator would keep seeing an error for the deleted secret until the
+        // client unsubscribes from it. That can take a while, because unused clusters still refer
+        // to the secret and are removed with a delay.
         if snapshot.is_whole()
             && let Some(secrets) = self.subscriptions.get_mut(&Secrets)
         {
@@ -248,7 +250,9 @@ impl Session {
         is_sent && self.unanswered().is_none() && self.rejections().next().is_none()
     }
 
-    /// Offers the rejected resources again: a busy port may be free by now.
+    /// Marks the resources that the xDS client has rejected, so that they are sent to it again. The
+    /// cause of a rejection may be temporary. For example, Envoy rejects a listener if another
+    /// program is using the listener's port.
     pub fn retry_rejected(&mut self) {
         for subscription in self.subscriptions.values_mut() {
             for held in subscription.held.values_mut() {
@@ -261,8 +265,10 @@ impl Session {
     }
 
     /// If the client has just rejected a resource that has a simpler substitute
-    /// (`Resource::fallback`), returns a response with that substitute. The original still counts
-    /// as rejected, so it is reported and offered again.
+    /// (`Resource::fallback`), returns a response with that substitute.
+    ///
+    /// The original resource stays marked as rejected. The operator therefore still sees the error,
+    /// and `retry_rejected` later sends the original again, in case the cause was temporary.
     fn fallback(&mut self, kind: ResourceType) -> Option<Response> {
         let subscription = self.subscriptions.get_mut(&kind)?;
         let resources = vec![subscription.fallback.take()?];
@@ -303,16 +309,18 @@ impl Session {
             Clusters => {
                 may_remove_clusters && self.unused_clusters.get(name).is_some_and(|at| *at <= now)
             }
-            // A new listener is not sent until Envoy has the clusters that it uses. While any
-            // listener is waiting for that, `is_all_sendable` is false, and no old listener is
-            // removed, because the waiting one may be its replacement.
+            // Both arms for listeners require `is_all_sendable`. It is false while a new listener
+            // is held back until Envoy has the clusters that the listener uses. The new listener
+            // may be the replacement for an old one, so no listener is removed until it has been
+            // sent.
             Listeners if snapshot.is_partial => {
                 is_all_sendable && is_deleted_listener(name, snapshot)
             }
             Listeners => {
                 is_all_sendable && snapshot.is_whole() && !snapshot.of(kind).contains_key(name)
             }
-            // The client drops these by itself, once no other resource refers to them.
+            // Never tell the client to remove a resource of these types. The client unsubscribes
+            // from such a resource by itself once no listener or cluster refers to it.
             Secrets | Endpoints | Routes => false,
         };
         let removed: Vec<_> = subscription
@@ -328,7 +336,8 @@ impl Session {
         // In the state-of-the-world protocol, a response would delete the resources that a partial
         // snapshot lacks.
         let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
-        // The first response waits for the real resources, so that the client does not start with
+        // While the agent is still loading the client's configuration, `snapshot` is incomplete.
+        // Hold back the first response until it has loaded, so that the client does not start with
         // an empty configuration.
         let is_too_early = is_first && snapshot.is_loading;
         if !has_news || would_delete || is_too_early {
@@ -336,7 +345,9 @@ impl Session {
         }
 
         if self.protocol.lists_all(kind) {
-            // The client deletes whatever is not listed, so repeat the resources that it keeps.
+            // In the state-of-the-world protocol, the client deletes every listener or cluster that
+            // a response omits. So the response must also repeat the unchanged resources that the
+            // client should keep.
             let kept = subscription
                 .held
                 .iter()
@@ -377,17 +388,19 @@ impl Session {
         // first state-of-the-world response cannot hold anything back, because a client that has
         // reconnected would delete every resource that the response omits.
         let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
-        // gRPC learns the names of its clusters from its routes, so routes cannot wait for
-        // clusters.
+        // Routes are normally held back until the client has the clusters to which they lead. That
+        // cannot work for a gRPC client, because it requests a cluster only after it has seen the
+        // cluster's name in a route.
         let is_grpc_route = kind == Routes && !self.wants_all(Clusters);
         let mut due = Resources::new();
         let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
-            // Some gRPC clients fail calls if they get routes before they have loaded the routes'
-            // clusters. Such a client is first sent a preview: the routes that it already has, plus
-            // dummy routes that make it load the new clusters. If this stream has not sent the
-            // resource before, there are no old routes to build a preview from, so the preview is
-            // skipped.
+            // Some gRPC clients fail calls if their routes change to clusters that they have not
+            // loaded yet. Such a client is first sent a *preview*: its current routes, plus dummy
+            // routes that make it load the new clusters.
+            //
+            // A preview can be built only if this stream has already sent a version of the route
+            // table. `is_new` is true if it has not, and the real routes are then sent at once.
             let is_new = subscription
                 .held
                 .get(name)
@@ -442,9 +455,10 @@ impl Session {
             // the intentions. Send an empty table, or else callers that are denied later could
             // still make requests.
             (Routes, _) if name.ends_with(INBOUND) => message!(RouteTable { name }).packed(),
-            // A subscription to endpoints needs a response even if they have been deleted. Envoy
-            // accepts no further cluster updates while one of its clusters is waiting for
-            // endpoints.
+            // The client still subscribes to endpoints that have been deleted, and must get a
+            // response: Envoy accepts no further cluster updates while a cluster is waiting for its
+            // endpoints. So repeat the list of endpoints that the client was last sent, which
+            // `held` records.
             (Endpoints, Some(held)) => return held.resource.clone(),
             (Endpoints, None)
                 if self.wants_all(Clusters) && !snapshot.of(Clusters).contains_key(name) =>
@@ -481,10 +495,11 @@ impl Session {
         };
         let is_rejected = clusters.has_rejected(cluster);
         let Some(resource) = snapshot.of(Clusters).get(cluster) else {
-            // The configuration for this client has no cluster with this name. If the agent is
-            // still loading that configuration, the cluster may yet appear, so it is not ready.
-            // Otherwise it never will appear, and it counts as ready as soon as the client has
-            // subscribed to it.
+            // Another resource refers to this cluster, and is held back until this function returns
+            // true. But the client's configuration has no such cluster. While the agent is still
+            // loading the configuration, the cluster may yet appear, so keep waiting. After that,
+            // waiting would block the other resource forever, so return true as soon as the client
+            // has subscribed to the cluster.
             return !snapshot.is_loading && clusters.wants(cluster);
         };
 
@@ -498,10 +513,13 @@ impl Session {
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
-        // Decide whether the client has this cluster's endpoints. It must have acknowledged or
-        // rejected an endpoint list for the cluster. A temporary, empty list (`placeholder`) does
-        // not count, unless the real list has the same version. In that case the two lists are
-        // equal, and the real one will never be sent.
+        // Decide whether the client has finished loading this cluster's endpoints. It must have
+        // answered a list of endpoints for the cluster. A rejection counts as an answer, so that a
+        // rejected list does not block other resources forever.
+        //
+        // The client may have answered only `placeholder`, an empty list that it was sent while the
+        // cluster was briefly missing. That is enough only if the real list is identical, because
+        // an identical list will never be sent.
         let has_endpoints = has_answered(Endpoints)
             && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version));
         let awaits_endpoints = resource.needs_endpoints && !has_endpoints && !is_rejected;
@@ -524,9 +542,10 @@ impl Session {
                     is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
                 }
                 // The client has not subscribed to this resource type on this stream. It may have
-                // just reconnected, and still be using old listeners or routes. Assume that it is
-                // up to date only if there is nothing to send: the desired configuration has no
-                // listeners, or no resources of this type.
+                // just reconnected, and still be using old listeners or routes. So assume that it
+                // is up to date only if it has no reason to subscribe: `snapshot` has no resources
+                // of this type, or has no listeners. Clients request routes only for their
+                // listeners.
                 None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
             })
     }

@@ -38,8 +38,8 @@ pub(super) struct Subscription {
     /// resource's name. The replacement is sent next.
     ///
     /// For example, Envoy may reject a route table because an intention in it has a regular
-    /// expression that Envoy cannot handle. The replacement is then the same table without those
-    /// expressions.
+    /// expression that Envoy cannot handle. In the replacement table, every intention that uses a
+    /// regular expression denies all calls.
     pub fallback: Option<(String, Arc<Resource>)>,
 }
 
@@ -93,8 +93,10 @@ impl Subscription {
             ..
         } = request;
         match protocol {
-            // An empty list means "all" for a client that began with one. For a client that has
-            // listed names, it means "none".
+            // The request lists no resource names, which has two meanings in xDS. If the client's
+            // first request listed none either, the client wants all resources, and `self.names`
+            // keeps its `WILDCARD`. If the client has listed names before, it is unsubscribing from
+            // all of them.
             Protocol::StateOfTheWorld if subscribe.is_empty() => {
                 self.names.retain(|name| name == WILDCARD)
             }
@@ -151,8 +153,12 @@ impl Subscription {
         }
     }
 
-    /// Marks the resources of the last response as rejected, and prepares what is sent next.
-    /// `removed_names` are the resources that the response told the client to remove.
+    /// Marks the resources of the last response as rejected by the client. `removed_names` are the
+    /// resources that the response told the client to remove.
+    ///
+    /// Where the protocol allows it, this also schedules a retry. Several rejected resources are
+    /// sent again one at a time, to find the faulty one. A single rejected resource is followed by
+    /// its simpler substitute, if it has one.
     fn note_rejection(&mut self, reason: &str, removed_names: Vec<String>, is_whole: bool) {
         let sent: Vec<_> = self
             .held
@@ -169,7 +175,9 @@ impl Subscription {
         }
         self.rejection = Some(reason.to_owned());
 
-        // Resources cannot be sent one at a time if every response must contain all of them.
+        // To find out which resource the client objects to, we send the rejected resources again
+        // one at a time. That is impossible if the protocol requires every response to list all
+        // resources (`is_whole`).
         let can_send_singly = !is_whole;
         for (name, held) in sent {
             held.status = Delivery::Rejected;
@@ -177,8 +185,9 @@ impl Subscription {
                 continue;
             }
             if sent_count > 1 {
-                // A rejection does not say which resource was at fault, so each is sent again
-                // alone.
+                // The client has rejected a response with several resources, and does not say which
+                // one was at fault. Send each resource again in a response of its own, so that the
+                // client can accept the valid ones.
                 held.send_again();
             } else {
                 let simpler = held
@@ -236,9 +245,8 @@ impl Subscription {
                 // loaded yet.
                 Some(Held { resource: None, .. }) if resource.is_placeholder => false,
                 Some(held) => held.version != resource.version,
-                // The client does not have this resource, so send it if the client has subscribed
-                // to its name. The arms above need no such check, because `self.held` contains only
-                // resources that the client is subscribed to.
+                // This resource has not been sent to the client yet. Send it only if the client has
+                // subscribed to its name.
                 None => self.wants(name),
             })
     }

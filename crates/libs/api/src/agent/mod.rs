@@ -29,8 +29,9 @@ pub struct AgentServiceHealth {
     pub checks: Option<Vec<AgentCheck>>,
 }
 
-/// A check within [`AgentServiceHealth`]. Its `Type` is empty, and its definition lists every
-/// field, even those that have their default value.
+/// A health check within [`AgentServiceHealth`]. It has its own type because Consul prints checks
+/// differently in that response: `Type` is always empty, and the definition lists every field, even
+/// those that have their default value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AgentCheck {
@@ -108,8 +109,12 @@ impl From<HealthCheck> for AgentCheck {
     }
 }
 
-/// Declares `CheckDefinition` and `CheckRegistration` with the given fields in common. The two
-/// differ only in their ids and the token. Both omit every field that has its default value.
+/// Declares the structs `CheckDefinition` (a check inside a service's definition) and
+/// `CheckRegistration` (a check that is registered on its own). Both get the fields that are passed
+/// to the macro, and omit default values from their JSON.
+///
+/// In addition, `CheckDefinition` has `CheckID` and `ID`, and `CheckRegistration` has `ID`,
+/// `ServiceID` and an ACL `Token`.
 macro_rules! check_types {
     ($($(#[$attribute:meta])* $field:ident: $type:ty,)*) => {
         /// A check of a [`ServiceDefinition`]. Durations are strings or numbers of nanoseconds.

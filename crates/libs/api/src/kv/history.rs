@@ -23,7 +23,9 @@ pub const BYTES_DEFAULT: u64 = 64 << 20;
 pub struct KeyVersion {
     pub key: String,
     pub index: u64,
-    /// When this version was written. `None` if only its value is known.
+    /// When this version of the key was written. It is `None` if the KV history has no record of
+    /// that write, and knows the value only because it is the current one or because a recorded
+    /// write replaced it.
     pub time: Option<GoTime>,
     /// Who wrote this version: the accessor id of a token, a client's address, or `server`.
     pub author: String,

@@ -136,8 +136,8 @@ pub struct SyncStatus {
     pub prefix: String,
     /// The version of the KV keys that was last applied, if any.
     pub applied: Option<KeysVersion>,
-    /// The SHA-256 hash of the content that was last written to the files, or passed to the
-    /// program.
+    /// The SHA-256 hash of the data that this task last delivered. A task delivers the KV values
+    /// under `prefix` either by writing them to files or by passing them to a program that it runs.
     pub hash: String,
     /// Says which KV values this task could not write to its files or pass to its program. The
     /// field `error` gives the reason.
@@ -155,7 +155,7 @@ pub struct SyncStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Listener {
-    /// The node of the agent that the client is connected to.
+    /// The node name of the agent through which a client is watching the KV key `key`.
     pub node: String,
     pub address: String,
     pub key: String,
@@ -212,8 +212,8 @@ pub struct NodeProgress {
 pub enum NodeState {
     Current,
     Behind,
-    /// The node should be copying KV values to files or a program, but the leader has no status
-    /// report from it.
+    /// The node is known to keep a local copy of the KV keys, for example as files. But the leader
+    /// has no report from the node that says which version of the keys it has.
     #[default]
     Silent,
     Down,

@@ -16,7 +16,8 @@ pub struct RestoreReport {
     pub is_from_consul: bool,
     /// The number of restored rows of each kind.
     pub taken: BTreeMap<String, u64>,
-    /// The rows of each kind that are not restored.
+    /// The data in the backup that is not restored. For each kind of record, this gives the number
+    /// of skipped records and the reason for skipping them.
     pub left_out: BTreeMap<String, LeftOut>,
     /// How the restore changes ACL tokens. `None` if it leaves them alone, or ACLs are disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,7 +48,8 @@ pub const STANDBY_WARNING: &str = "the cluster is in standby, so it accepts no w
 #[serde(default, rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct TokenChanges {
-    /// The tokens that the restore leaves unchanged, because agents or the operator need them.
+    /// The ACL tokens that survive the restore unchanged, so that the restore locks nobody out.
+    /// They include the token that requested the restore, and the tokens that running agents use.
     pub kept: Vec<String>,
     /// The tokens that the restore deletes.
     pub removed: Vec<String>,
@@ -61,9 +63,10 @@ pub struct TokenChanges {
     /// the restore removes or leaves with fewer permissions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreported_agents: Vec<UnreportedAgent>,
-    /// True if a server runs an older version of Tribune, which does not track which agents have
-    /// said what tokens they use. `unreported_agents` is then empty, even if some agents did not
-    /// answer.
+    /// Before a restore, the agents are asked which ACL tokens they use, so that the restore can
+    /// keep those tokens. Servers with an older version of Tribune do not track which agents have
+    /// replied. This is true if the cluster has such a server. `unreported_agents` is then empty,
+    /// even if some agents did not reply.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_older_servers: bool,
     /// The name of the primary datacenter, if the backup is restored into a secondary one.
@@ -73,7 +76,9 @@ pub struct TokenChanges {
     pub copied_from: Option<String>,
 }
 
-/// An agent that did not report in time which tokens it uses.
+/// An agent that did not reply in time when it was asked, before a restore, which ACL tokens it
+/// uses. The restore keeps the tokens that agents report, so it may delete a token that this agent
+/// needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnreportedAgent {

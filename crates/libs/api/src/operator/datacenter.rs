@@ -37,10 +37,13 @@ pub struct DatacenterStatus {
 #[serde(default, rename_all = "PascalCase")]
 pub struct DatacenterReport {
     pub has_leader: bool,
-    /// The name of the primary datacenter, which owns the tokens, policies and mesh entries. With
-    /// ACLs disabled, this is normally empty. It is then set only if the mesh is enabled, and
-    /// either a new primary has been promoted or the datacenters disagree about which one is the
-    /// primary.
+    /// The name of the primary datacenter, which owns the ACL tokens, the policies and the mesh's
+    /// configuration entries.
+    ///
+    /// With ACLs enabled, the name is always given. Without ACLs, only the service mesh has a use
+    /// for a primary. So in that case the name is given only if the mesh is enabled and there is
+    /// something to report: a new primary has been promoted, or the datacenters disagree about
+    /// which one is the primary.
     pub primary: String,
     pub replication: Vec<Replication>,
     /// True if `replication` omits some KV prefixes, because the caller's token may not see them.
@@ -74,7 +77,8 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Describes the copied data, for use in messages.
+    /// Names the data that this datacenter replicates from `source`, for use in messages. The
+    /// result is, for example, a KV prefix or "tokens and policies".
     pub fn subject(&self) -> &str {
         if self.prefix.is_empty() {
             "tokens and policies"

@@ -37,10 +37,12 @@ pub struct FeatureGate {
     pub name: String,
     /// How mature the feature is.
     pub stage: String,
-    /// The version that all servers must have.
+    /// The oldest Consul version that supports this feature. The feature can be turned on only when
+    /// all servers have at least this version.
     pub min_version: String,
     pub default_enabled: bool,
-    /// The state of the gate while any server is older than `min_version`.
+    /// Whether this feature is on or off while any server is older than `min_version`. Tribune
+    /// always reports `disabled`.
     pub before_minimum_version: String,
     pub description: String,
     /// The part of the program that this feature belongs to.
@@ -52,8 +54,11 @@ pub struct FeatureGate {
     pub effective_enabled: bool,
     /// True if all servers run at least `min_version`.
     pub eligible: bool,
-    /// Where the value of `desired_enabled` comes from: `registry-default`, `bootstrap` or
-    /// `operator`.
+    /// Who has decided whether this feature should be on (`desired_enabled`):
+    ///
+    /// - `registry-default`: nobody, so the built-in default applies.
+    /// - `bootstrap`: the setting `feature_gates.bootstrap`, when the cluster was created.
+    /// - `operator`: an operator, through the API.
     pub source: String,
     /// Why the feature is on or off, such as `default-disabled` or `operator-enabled`.
     pub reason: String,

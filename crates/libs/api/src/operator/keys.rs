@@ -38,7 +38,9 @@ pub struct PoolKeyring {
 pub struct Certificates {
     /// The certificates that the agent presents or trusts.
     pub certificates: Vec<Certificate>,
-    /// Maps each other node whose certificate expires soon to the day on which it expires.
+    /// The nodes whose certificates expire soon, each with the day of the expiry. The agent that
+    /// answers the request does not list itself here, because its own certificates are in
+    /// `certificates`.
     pub expiring_nodes: BTreeMap<String, String>,
 }
 

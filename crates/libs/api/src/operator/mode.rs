@@ -23,8 +23,9 @@ pub struct ModeReport {
     /// The index at which the most recently restored backup was taken. Restoring only a part of a
     /// backup, such as a KV prefix, does not update this field.
     ///
-    /// The cluster only starts to record restores when its mode is first set, for example to
-    /// `Standby` during a migration.
+    /// The index is stored in the same record as the `mode` field, and that record is created when
+    /// `mode` is first set, for example to `Standby` during a migration. A restore before that time
+    /// leaves this `None`.
     pub restored_backup_index: Option<u64>,
     /// Tribune's servers in the gossip pool, sorted by name. Failed servers that this cluster has
     /// removed are omitted.
@@ -37,15 +38,20 @@ pub struct ModeReport {
     pub tribune_agents: Vec<String>,
 }
 
-/// Decides whether a cluster accepts writes, and whether Consul's agents can see its servers. The
-/// mode is replicated through Raft, survives restarts and restores, and is not included in backups.
+/// Whether a cluster accepts writes, and whether Consul's agents use its servers.
+///
+/// During a migration from or to Consul, the servers of both products share one gossip pool. The
+/// mode keeps Tribune's servers from taking writes or requests while Consul's servers are in
+/// charge. It is replicated through Raft and survives restarts. It is not part of a backup, so a
+/// restore does not change it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     #[default]
     Serving,
-    /// The cluster refuses every write except a restore, and no session expires. Consul's agents in
-    /// the same gossip pool can still read from Tribune's servers.
+    /// The cluster is read-only, for example while its data is migrated from or to Consul. It
+    /// refuses every write except a restore, and no session expires. Unlike in the mode
+    /// `Withdrawn`, Consul's agents still recognise Tribune's servers and send them requests.
     Standby,
     /// The cluster refuses writes as in `Standby`. In addition, Consul's agents do not recognise
     /// Tribune's servers as servers, and so send them no requests. A new cluster starts in this

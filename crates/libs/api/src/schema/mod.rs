@@ -76,8 +76,9 @@ impl Schema {
 /// A deserializer that returns default values and records the requested types.
 #[derive(Clone, Copy)]
 struct TypeRecorder<'w> {
-    /// The output of this deserializer. It stores here which type the `Deserialize` implementation
-    /// has asked for, such as a string or a struct.
+    /// The cell in which this deserializer records the type of the value that is being
+    /// deserialized. For example, a call to `deserialize_string` records that the value is a
+    /// string.
     found: &'w Cell<Type>,
     /// The fields of each struct that has been met so far, by the struct's name.
     objects: &'w RefCell<BTreeMap<&'static str, Vec<Field>>>,
@@ -94,8 +95,9 @@ struct OpenField {
     found: Cell<Type>,
 }
 
-// These methods are not generic over the visitor, so they are compiled once instead of once for
-// each struct.
+// These are helpers of `deserialize_struct`, which is generic over serde's `Visitor` and so is
+// compiled once for each struct. Keeping this code outside of it means that the code is compiled
+// only once.
 impl<'w> TypeRecorder<'w> {
     /// Starts to record a struct, and returns the fields to visit. Returns `None` if the struct was
     /// seen before, which ends the recursion for a struct that contains itself.

@@ -75,7 +75,7 @@ impl ServiceDefinition {
 
 /// A service as its agent shows it. `Tags` and `Meta` are never null.
 ///
-/// Source: Consul's recorded responses in agent/service.
+/// Source: Consul's responses, as recorded in the test file transcripts/agent/service.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AgentService {
@@ -152,10 +152,10 @@ pub struct NodeService {
     pub modify_index: u64,
 }
 
-/// An element of `catalog/service`: the fields of a node and of a service in one flat object. The
-/// indexes are those of the service.
+/// An element of the response of `/v1/catalog/service/<name>`: the fields of a node and of a
+/// service in one flat object. `CreateIndex` and `ModifyIndex` are those of the service.
 ///
-/// Source: Consul's recorded responses in catalog/basic.
+/// Source: Consul's responses, as recorded in the test file transcripts/catalog/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceNode {
@@ -191,7 +191,8 @@ pub struct ServiceNode {
     pub modify_index: u64,
 }
 
-/// The DNS weights of an instance in each health state. If a service has none, both are 1.
+/// The weight of a service instance in DNS SRV records, while its health is `passing` and while it
+/// is `warning`. A service that is registered without weights gets 1 for both states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Weights {

@@ -17,7 +17,8 @@ pub const PANIC_THRESHOLD: &str = "panic-threshold";
 pub struct MassFailure {
     healthy: usize,
     total: usize,
-    /// The panic threshold that applies.
+    /// The service's panic threshold, as a percentage of its instances. The health checks are
+    /// ignored because the share of healthy instances is below this value.
     percent: usize,
 }
 

@@ -107,7 +107,9 @@ fn readings(path: &str) -> BTreeSet<String> {
         // slashes are merged first, and `/a/b` if they are merged last.
         merged,
     ];
-    // Each step may be applied or skipped, so it adds a variant of every reading found so far.
+    // `steps` lists the transformations that a backend might apply to a URL path, and a backend may
+    // skip any of them. Collect every path that could result. For each transformation, keep all
+    // paths found so far, and add the transformed version of each.
     let mut readings = BTreeSet::from([canonical(path)]);
     for step in steps {
         let derived: Vec<String> = readings.iter().map(|reading| step(reading)).collect();

@@ -90,8 +90,12 @@ impl<'a> Url<'a> {
     }
 }
 
-/// Replaces everything after the scheme up to and including the last `@`. People forget to escape
-/// a `/`, `?` or `#` in a password, so the login may be longer than [`Url::split`] finds.
+/// Replaces the `user:password@` part of the URL `text` with `replacement`, so that the URL can be
+/// shown without revealing the password.
+///
+/// Everything between the scheme and the last `@` is replaced. [`Url::split`] would stop too early
+/// if the password contains an unescaped `/`, `?` or `#`, and a part of the password would stay
+/// visible.
 pub fn replace_login<'a>(text: &'a str, replacement: &str) -> Cow<'a, str> {
     let Some((before, rest)) = text.rsplit_once('@') else {
         return text.into();

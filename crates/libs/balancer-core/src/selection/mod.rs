@@ -78,11 +78,14 @@ impl Selection {
         }
     }
 
-    /// Returns the nodes that have disappeared from `rows`, a `health/service` response, although
-    /// their agents were running. The result is empty if `rows` has a healthy instance.
+    /// Returns the nodes that may have left the cluster because their agents are restarting. These
+    /// nodes had an instance in use and a running agent at the previous update, but are missing
+    /// from `rows`, the new `health/service` response.
     ///
-    /// Look these nodes up in the catalog before calling [`Selection::follow`]. If a node is
-    /// missing from the catalog too, it has left the cluster.
+    /// Look these nodes up in the catalog, and pass those that are missing there too to
+    /// [`Selection::follow`]. That method keeps their instances in use for a while if the service
+    /// has no healthy instance. If `rows` has a healthy instance, no lookups are needed, and the
+    /// result is empty.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         if rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();
@@ -115,7 +118,8 @@ impl Selection {
         self.follow_borrowed(&rows, departed_nodes, now)
     }
 
-    /// Works like [`Selection::follow`], for rows that are not stored in one slice.
+    /// Returns a new `Selection` with the instances in `rows`, a `health/service` response. This is
+    /// the same as [`Selection::follow`], except that it takes a slice of references to the rows.
     #[must_use]
     pub fn follow_borrowed(
         &self,
@@ -140,8 +144,9 @@ impl Selection {
             target.agent = match has_agent_by_instance.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
-                // The catalog no longer lists this instance. `rebuild_from_rows` has kept it in use
-                // anyway, which it only does if the instance's agent has left the cluster.
+                // The catalog does not list this instance any more, yet `rebuild_from_rows` has
+                // kept it in use. That happens only if the instance's agent has left the cluster:
+                // the agent may just be restarting, while the instance itself keeps running.
                 None => AgentState::LeftGracefully,
             };
         }
@@ -189,17 +194,22 @@ impl Selection {
             .filter(|(instance, _)| !away_ids.contains(instance.id.as_str()))
             .collect();
         Selection {
-            // The service has no healthy instance, so the balancer keeps using the instances in
-            // `away`, whose agents might just be restarting. It must stop using them at
-            // `away_until`. Set that deadline here, because `update_all` resets it to `None`.
+            // The service has no healthy instance. `away` lists the instances that may still work,
+            // because their agents might only be restarting. `update_all` builds a selection that
+            // uses them like healthy instances, with no time limit. Add the deadline after which
+            // the balancer must stop using them.
             away_until: Some(away_until),
             ..self.update_all(away, excluded, now)
         }
     }
 
-    /// Returns the instances that may still work although the catalog no longer reports them as
-    /// healthy. These are instances currently in use whose agent is unreachable or may be
-    /// restarting.
+    /// Returns the instances to which the balancer has been sending requests, and which may still
+    /// work although `rows` does not report them as healthy. There are two cases:
+    ///
+    /// - The instance is critical only because its agent is unreachable, or has not run its checks
+    ///   yet.
+    /// - The instance is missing from `rows` because its agent has left the cluster, as an agent
+    ///   does when it restarts.
     fn away_instances(
         &self,
         rows: &[&CheckServiceNode],
@@ -231,12 +241,11 @@ impl Selection {
         self.update_all(instances, Vec::new(), now)
     }
 
-    /// Works like [`Selection::update`], but also takes `out`: the instances that must get no
-    /// requests, each with the reason. The returned `Selection` still tracks the instances in
-    /// `out`, so that their statistics are not lost.
+    /// Returns a selection that sends requests to `instances`, like [`Selection::update`]. In
+    /// addition, `out` lists the instances that must get no requests, each with the reason. The
+    /// returned `Selection` still tracks those, so that their statistics are not lost.
     ///
-    /// The result's `away_until` is `None`. A caller that keeps unhealthy instances in use while
-    /// their agents restart must set that field afterwards, to limit how long they stay in use.
+    /// The selection uses `instances` without a time limit, even if `self` had one.
     #[must_use]
     pub fn update_all(
         &self,
@@ -362,8 +371,9 @@ impl Selection {
             .chain(self.excluded.iter().map(|(target, _)| target))
     }
 
-    /// Returns true if the instances are no longer healthy in the catalog, and are only kept
-    /// because their agents may be restarting.
+    /// Returns true if the service has no healthy instance in the catalog, and the balancer is
+    /// using the last known instances for a grace period. Those instances probably still work,
+    /// because only their agents are unreachable or restarting.
     pub fn is_away(&self) -> bool {
         self.away_until.is_some()
     }
@@ -392,7 +402,9 @@ impl Selection {
         self.groups.iter().flat_map(|group| &group.targets)
     }
 
-    /// Reports the state of each instance, the closest first and the excluded ones last.
+    /// Reports the state of each instance. The instances are listed in the order in which the
+    /// balancer prefers them, for example those on its own node before those in its zone or region.
+    /// Instances that get no requests because of a failing health check come last.
     pub fn status(&self, now: Duration) -> Vec<BalancedInstance> {
         let open_max = self.settings.open_max;
         let mut has_usable_closer = false;
@@ -481,7 +493,9 @@ impl Selection {
         })
     }
 
-    /// Selects among equally close instances. Returns `None` if none of them can take the request.
+    /// Selects an instance for `request` from `group`, using `policy`. A group holds instances that
+    /// the balancer prefers equally, such as all those in its own zone. Returns `None` if no
+    /// instance in the group can take the request.
     #[inline]
     fn select_in_group<'a>(
         &'a self,
