@@ -97,7 +97,7 @@ pub enum HashKey {
     /// The address of the client.
     #[default]
     Client,
-    /// The value of a header.
+    /// Hashes the value of the request header with this name.
     Header(String),
     /// The value of a cookie.
     Cookie(String),
@@ -302,7 +302,7 @@ impl LoadBalancer {
 
 /// Refuses the timeouts in a configuration block that lack a unit.
 fn check_timeout_units(block: &Value) -> Result<(), SettingsError> {
-    // `request_timeout` always needs a unit, unless it is 0.
+    // `request_timeout` must be a duration with a unit, such as "30s", or 0.
     if let Some(time) = block.get("request_timeout")
         && parse_duration(time).is_none()
     {

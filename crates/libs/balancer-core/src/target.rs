@@ -34,8 +34,9 @@ pub struct Instance {
     /// The instance's share of the requests, relative to the others. An instance with weight 0
     /// receives requests only if no other instance can take them.
     pub weight: u32,
-    /// A drained instance receives requests only while no other instance can take them, however
-    /// far away the others are.
+    /// True if the instance is being drained, which means that traffic is being moved away from it.
+    /// It then receives requests only while no other instance of the service can take them, not
+    /// even one in another zone or region.
     pub is_drained: bool,
     pub region: String,
     pub zone: String,
@@ -96,10 +97,12 @@ impl Instance {
             }
             // The ids of maintenance checks begin with an underscore.
             let is_maintenance = check.check_id.starts_with('_');
-            // A critical check without output usually has not run yet. The exceptions are TTL
-            // checks and checks without a type, whose status is set from outside the agent. If such
-            // a check was modified after its registration, somebody made it critical on purpose, so
-            // it counts as a real failure.
+            // A check starts out critical and without output. So a critical check without output is
+            // taken to be waiting for its first run, and not to have failed.
+            //
+            // TTL checks and checks without a type never run. Their status is set from outside the
+            // agent, possibly without output. If one of them was modified after its registration,
+            // somebody has made it critical on purpose, so it has really failed.
             let is_set_from_outside = matches!(&*check.kind, "" | "ttl");
             let was_set = is_set_from_outside && check.modify_index > check.create_index;
             check.output.is_empty() && !is_maintenance && !was_set
@@ -257,7 +260,9 @@ impl Target {
         }
     }
 
-    /// Makes this target share the statistics of `other`, if both have the same address.
+    /// Makes this target use the same request and failure counters as `other`. The balancer can
+    /// have several `Target`s for one service instance, and a failure that one of them sees should
+    /// count for all. Does nothing if the two addresses differ.
     pub(crate) fn join(&mut self, other: &Target) {
         if self.instance.address == other.instance.address {
             self.statistics = other.statistics.clone();
@@ -399,9 +404,8 @@ impl Target {
             other_reason.to_owned()
         };
         let [p50, p99] = statistics.latencies.p50_and_p99(now).map(Into::into);
-        // `out_for` is how long the instance has been out of use. It is computed here for an
-        // instance that is ejected or being drained. For an instance with a critical health check,
-        // `Selection::status` overwrites it, because a `Target` knows nothing about checks.
+        // For the status report, compute `out_for`: how long the instance has been getting no
+        // requests because it is ejected for repeated failures, or is being drained.
         let is_drained_out = self.instance.is_drained && !out.is_empty();
         let out_for = if is_ejected || is_drained_out {
             self.out_for(now)

@@ -65,9 +65,12 @@ impl ClientSlots {
         })
     }
 
-    /// Counts a new connection, stream or request of `client` against the limit. If the limit is
-    /// reached, an older one may be ended to make room, by cancelling its `ended` token. If no room
-    /// can be made, the new one's token is cancelled immediately.
+    /// Counts a new connection, stream or request of `client` against the limit. The caller must
+    /// end it when the token `ended` is cancelled.
+    ///
+    /// If all slots are taken, this tries to free the oldest slot of the client that holds the
+    /// most, by cancelling that slot's token. If that slot is too recent to be taken away, `ended`
+    /// is cancelled immediately instead.
     pub fn take(self: &Arc<Self>, client: IpAddr, ended: CancellationToken) -> ClientSlot {
         let client = counted_address(client);
         let mut occupants = self.lock();
@@ -113,12 +116,12 @@ pub fn counted_address(client: IpAddr) -> IpAddr {
 }
 
 impl Occupants {
-    /// Tries to make room for `client` by cancelling one open connection or request. The victim is
-    /// the oldest one among those of the clients with the most open.
+    /// Tries to free a slot for `client`, and returns true on success. Each slot is an open
+    /// connection or request. This function cancels the oldest slot of the client that holds the
+    /// most slots.
     ///
-    /// Returns false, and cancels nothing, if the victim is protected. It is protected while it is
-    /// younger than `protection_time`, unless its client holds at least two slots more than
-    /// `client`.
+    /// If that client holds at most one slot more than `client`, taking one away would not make the
+    /// shares any fairer. The slot is then cancelled only if it is at least `protection_time` old.
     fn evict(&mut self, client: IpAddr, protection_time: Duration) -> bool {
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
         for occupant in self.by_number.values() {

@@ -39,8 +39,9 @@ pub fn now_s() -> i64 {
     i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX)
 }
 
-/// Waits until the wall clock is outside `period_ms`, which is in milliseconds since 1970. The wait
-/// also ends if the clock is set back to before the start of the period.
+/// Waits for as long as the wall clock is within `period_ms`, a range of milliseconds since 1970.
+/// So the wait ends when the clock reaches the end of the range, or when somebody sets the clock
+/// back to before its start.
 pub async fn sleep_during(period_ms: Range<u64>) {
     loop {
         let now_ms = wall_ms();

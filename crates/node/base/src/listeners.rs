@@ -26,11 +26,13 @@ pub fn cannot_listen(address: &impl Display, purpose: &str) -> impl Fn(io::Error
 /// `kill -9`, the system needs a moment to end a process, and longer if it used much memory.
 pub const ENDING_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long a starting agent waits for an exiting process to release a socket, if the agent can
-/// also run without that socket.
+/// How long an agent waits for a port that is still in use, if the listener for that port is
+/// optional. A previous agent process may still be exiting and about to release the port. The wait
+/// is short, because the agent can run without the listener.
 pub const ENDING_TIME_OPTIONAL: Duration = Duration::from_millis(300);
 
-/// The pause between attempts to acquire something that an exiting process still holds.
+/// After a restart, the previous agent process may still be exiting, and hold a port or the lock on
+/// the data directory. The new agent pauses this long between its attempts to acquire them.
 pub const ENDING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Opens a socket while the agent starts. If the address is in use, retries for `time_max`, because

@@ -134,8 +134,10 @@ fn spawn_blocking_into(tasks: &mut JoinSet<AnyResult>, work: BlockingWork) {
 }
 
 /// Runs futures concurrently in the caller's task, and returns their outputs in the same order.
-/// Each future is dropped as soon as it ends. Unlike the function of `futures_util`, this one
-/// compiles no queue for each type of future.
+/// Each future is dropped as soon as it ends.
+///
+/// Unlike `futures_util::future::join_all`, this function boxes the futures. The code that polls
+/// them is therefore compiled once, and not for each type of future, which keeps the binary small.
 pub fn join_all<'a, T: Send + 'a>(
     futures: impl IntoIterator<Item = impl Future<Output = T> + Send + 'a>,
 ) -> BoxFuture<'a, Vec<T>> {
@@ -178,8 +180,10 @@ pub async fn ask<M, T>(
     tokio::select! {
         biased;
         answer = &mut receiver => answer.ok(),
-        // A request that is sent just as the channel closes stays queued and is never dropped, so
-        // waiting for the answer alone could hang.
+        // If the task ends, it normally drops its queued requests with their `oneshot` senders, and
+        // `receiver` returns an error. But a request that is sent just as the channel closes can
+        // stay in the queue, and `receiver` would wait forever. So also stop waiting when the
+        // channel has closed.
         () = task.closed() => receiver.try_recv().ok(),
     }
 }

@@ -294,9 +294,9 @@ impl Cluster for ClientAgent {
             // tokens. This one needs no such retry, because every version that supports
             // `AgentWork::Call` also supports tokens.
             let work = agent_message::encode(&AgentWork::Call(caller, call));
-            // `admit` refuses a request if too many bytes are already waiting for the servers, with
-            // a limit that depends on the priority. This call need not be a write, but uses
-            // `Priority::Write` to get the highest limit.
+            // `admit` refuses a request if too many bytes are already waiting to be answered by the
+            // servers. The limit depends on the priority, and every `ServerCall` gets the same
+            // limit as a write.
             self.link.admit(Priority::Write, work.len())?;
             match self.link.request_reply(kind, work.into()).await?.as_ref() {
                 Reply::Called(outcome) => Ok(outcome.clone()),

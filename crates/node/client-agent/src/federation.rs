@@ -98,8 +98,9 @@ impl Federation {
         self.current_list().await.datacenters
     }
 
-    /// Lists the datacenter names that several clusters use. Requests from other datacenters to
-    /// such a name fail.
+    /// Lists the datacenter names that more than one cluster claims as its own. This agent refuses
+    /// to forward a request to a remote datacenter with such a name, because it cannot tell which
+    /// cluster is meant.
     pub async fn name_conflicts(&self) -> Arc<[NameConflict]> {
         self.current_list().await.conflicts
     }
@@ -159,8 +160,10 @@ impl Federation {
         Ok(link.agent.clone())
     }
 
-    /// Returns the list of datacenters. A server always refreshes it first, and a client agent
-    /// does so only if it is older than `LIST_AGE_MAX`.
+    /// Returns the list of known datacenters, which comes from the servers of this agent's own
+    /// datacenter. A client agent needs a network request for that, so it reuses the list until it
+    /// is `LIST_AGE_MAX` old. A server only has to ask itself, so it refreshes the list on every
+    /// call.
     fn current_list(&self) -> BoxFuture<'_, DatacenterList> {
         Box::pin(async move {
             let mut list = self.list.lock().await;
@@ -262,8 +265,11 @@ impl Federation {
 }
 
 impl DatacenterList {
-    /// Finds a datacenter by name. The error is `NoPathToDatacenter` if it certainly does not
-    /// exist, and `NoLeader` if that is unknown or several clusters have the name.
+    /// Finds a datacenter by name, in order to send it a request.
+    ///
+    /// Fails with `NoPathToDatacenter` if the datacenter certainly does not exist. If this list may
+    /// be outdated, or if several clusters claim the name, the datacenter may exist but cannot be
+    /// used at the moment. The error is then `NoLeader`, which callers treat as a temporary outage.
     fn usable(&self, name: &str) -> Result<&Datacenter, ClusterError> {
         let has_name_conflict = self
             .conflicts
@@ -303,9 +309,12 @@ impl Drop for Link {
     }
 }
 
-/// Sends a request to another datacenter, and retries anonymously if the token is unknown there.
-/// DNS lookups and the failover of prepared queries need this. Their token may be valid only in
-/// this datacenter, and the client may have had no say in which token is used.
+/// Sends a request to another datacenter, and retries it without an ACL token if that datacenter
+/// does not know the token.
+///
+/// DNS lookups and the failover of prepared queries need this. They often use a configured token
+/// that is valid only in this datacenter. Without the retry, they would fail even for services that
+/// anybody may read.
 ///
 /// # Errors
 /// If the request fails.

@@ -215,9 +215,9 @@ impl ClientAgent {
         write: Write,
         origin: Option<Origin>,
     ) -> Result<Outcome, ClusterError> {
-        // First try `WriteIfOwner`. If the receiving datacenter is not the primary, it refuses such
-        // a write and names the primary. If the server is too old to know `WriteIfOwner`, the code
-        // below falls back to older requests that lack this check.
+        // This write is meant for the primary datacenter, but that role may have moved. So send it
+        // as `WriteIfOwner`, which only the primary applies. Any other datacenter refuses it and
+        // names the primary, so that our caller can send the write there.
         let write_if_owner = |command, write| AgentWork::WriteIfOwner(origin, command, write);
         let mut outcome =
             cluster::write_command(&self.link, command.clone(), write.clone(), write_if_owner)
@@ -228,7 +228,8 @@ impl ClientAgent {
             outcome =
                 cluster::write_command(&self.link, command.clone(), write.clone(), write_of).await;
         }
-        // As a last resort for an old server, send an ordinary write, which omits `origin`.
+        // If the server runs a version of Tribune that does not know the special requests for
+        // forwarded writes, send the command as an ordinary write of this agent.
         match outcome {
             Err(ClusterError::UnknownRequest) => self.propose(command, write).await,
             outcome => outcome,

@@ -52,10 +52,12 @@ pub async fn promote(
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let error = PromotionError::EarlierVersion(name.to_owned());
             // The operator wants to make the datacenter `name` the primary, but its version of
-            // Tribune is too old for that. A dry run of the promotion lists this as an obstacle. If
-            // the operator has also asked to force the promotion, return an error instead. Forcing
-            // ignores the listed obstacles, so a report would wrongly suggest that the promotion
-            // can succeed.
+            // Tribune is too old for that. A plain dry run returns a report that lists this as an
+            // obstacle.
+            //
+            // A dry run with `is_forced` returns an error instead. Forcing normally overrides the
+            // listed obstacles, but cannot make an old version support promotion. So a report would
+            // wrongly suggest that the real run can succeed.
             if options.is_dry_run && !options.is_forced {
                 return Ok(Promotion {
                     datacenter: name.to_owned(),

@@ -63,11 +63,11 @@ impl Reader {
             .await
     }
 
-    /// Runs a query, and sends it to the server with the token of `caller`.
+    /// Runs a query, and uses the ACL token of `caller` for any request to a server.
     ///
-    /// `caller` is normally the same as `read.caller`. It is anonymous instead if the read is being
-    /// repeated for a server that is too old to know ACL tokens. A server's answer is cached under
-    /// `caller`, but the agent's own permission checks always use `read.caller`.
+    /// `caller` is normally the same as `read.caller`. But a server that is too old to know ACL
+    /// tokens cannot decode a request that has one. The read is then repeated with an anonymous
+    /// `caller`. The agent's own permission checks still use `read.caller`.
     async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
         let key = &encode_query(query, &caller);
         self.link.admit(Priority::of_read(query, read), key.len())?;
@@ -133,9 +133,10 @@ impl Reader {
                 .await
                 .and_then(Result::ok);
         }
-        // `RequestKind::Stale` makes a request fail at once if no server is reachable. Reads in our
-        // own datacenter also use it if the client accepts a cached answer (`read.is_cached`).
-        // Here, only stale reads use it, because the agent caches nothing from a remote datacenter.
+        // `RequestKind::Stale` makes a request fail at once if no server is reachable, while
+        // `RequestKind::Read` waits for one. This read goes to a remote datacenter, for which the
+        // agent has no cache to fall back on. So `read.is_cached` plays no part, and only the
+        // consistency mode decides.
         let is_stale = read.consistency == Consistency::Stale;
         let kind = if is_stale {
             RequestKind::Stale
@@ -199,7 +200,8 @@ fn effective_wait(query: &Query, read: &Read) -> Option<Wait> {
 /// A read in progress.
 struct Reading<'a> {
     reader: &'a Reader,
-    /// Decides which source to try next. It does no I/O.
+    /// The state machine that decides where to look for the answer next: in the agent's cache, at a
+    /// server, or at another client agent that stores services for outages. It does no I/O.
     core: ClientRead<'a>,
     query: &'a Query,
     key: &'a Bytes,
@@ -263,8 +265,9 @@ impl Reading<'_> {
         let Reader { store, keepers, .. } = reader;
         let caller = &read.caller;
 
-        // The request to the server is only sent when it is first awaited. Once sent, it stays in
-        // flight while the loop below tries to answer from the agent's cache.
+        // Create the future that asks a server. This sends nothing yet, because the loop below may
+        // find the answer in the agent's cache. The future lives outside the loop, so that the loop
+        // can stop waiting for a slow server, and later go on waiting for the same request.
         let mut request = pin!(reader.request(key, read, kind, NO_WAIT));
         let mut input = ReadInput::Start;
         let mut server_error = NoLeader;
@@ -308,8 +311,10 @@ impl Reading<'_> {
                         Some(wait_max) => timeout(wait_max, &mut request).await.ok(),
                         None => Some(request.as_mut().await),
                     };
-                    // After a timeout, the request stays in flight. `ClientRead` asks for it again
-                    // only if `is_pending` is true, so a finished request is never awaited twice.
+                    // After a timeout, the request to the server stays in flight, and a later
+                    // `AskServer` step may await it again. A future that has finished must not be
+                    // awaited again. So `is_pending` tells the state machine that chooses the steps
+                    // whether the request is still in flight.
                     let is_pending = answered.is_none();
                     match answered.unwrap_or(Err(NoLeader)) {
                         Err(error @ (NoLeader | LeadershipLost)) => server_error = error,
@@ -341,7 +346,9 @@ impl Reading<'_> {
     async fn remember(&self, rows: RowsResult) -> ReadResult {
         let Reader { link, store, .. } = self.reader;
         let rows = rows?;
-        // From now on, cached data is used only if it is at least as new as this answer.
+        // A client is about to see this answer from a server. Record the newest Raft log position
+        // that the servers have reported. Later reads use the agent's cache only once it has
+        // reached that position, so that the client never sees older data after newer data.
         link.note_shown();
         let answer = rows.decode().await?;
         // Do not cache the answer to a `Query::Feed`. It only lists the changes since one
@@ -366,8 +373,8 @@ impl Reading<'_> {
                 rows: rows.bytes.clone(),
                 confirmed,
                 permissions,
-                // `version` is only set if the agent computed the answer from its own copy of the
-                // data. This answer came from a server.
+                // `version` identifies the state of the agent's cache from which an answer was
+                // computed. This answer came from a server instead, so it has none.
                 version: None,
             };
             store.lock().cache.answers.put(self.key.clone(), remembered);

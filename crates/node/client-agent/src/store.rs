@@ -34,15 +34,19 @@ use super::view_stream;
 use crate::cache_file;
 
 const FILE: &str = "views.bin";
-/// The size limit for the file in which the agent saves its cached server data. It is twice the
-/// limit in memory, because an agent that stores services for other agents saves each of them
-/// twice: the latest rows, and the rows that a server has signed.
+/// The size limit for the file in which the agent saves its cached server data.
+///
+/// It is twice the limit in memory, because the file can hold two versions of each service. One is
+/// the latest. The other is the last one that a server has signed as authentic, which this agent
+/// can hand to other agents during a server outage.
 const FILE_BYTES_MAX: u64 = 2 * VIEWS_BYTES_MAX as u64;
 
 /// The memory for reusing answers that the agent has computed from its cached server data,
 /// including the encoded forms of those answers.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
-/// An answer with its JSON takes about this many times the memory of its rows.
+/// The agent caches the answers to queries, together with the JSON that it has encoded for HTTP
+/// responses. The memory for both is estimated as this factor times the size of the data from which
+/// the answer was computed.
 const ENCODED_FACTOR: usize = 4;
 /// The estimated memory of a cached answer and its query, in addition to the rows and their JSON.
 const ANSWER_FIXED_BYTES: usize = 4 << 10;
@@ -53,7 +57,8 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the agent saves its cached server data to disk while that data keeps changing.
 const SAVE_ROWS_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the agent saves its cached server data to disk even though the data has not changed.
-/// The saved file records when the data was last known to be current.
+/// The file records when the data was last known to be current. Without these saves, the data would
+/// look much older after a restart than it really is.
 const SAVE_AGES_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
@@ -186,7 +191,8 @@ impl CacheStore {
     /// server outage. If it has an outdated answer to this query there, this function replaces it.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
-        // Free the query's compiled filter, which is large and no longer needed.
+        // The query's filter expression has been applied. Free its compiled form, which is large
+        // and would otherwise stay in memory while the query blocks or is cached.
         query.unload();
         let key = encode_query(query, caller);
         if self.lock().cache.is_outdated(&key, found) {
@@ -276,7 +282,8 @@ impl CacheStore {
                 self.link.runtime.spawn(boxed(renewal));
                 Ok(permissions)
             }
-            // `outdated` holds the caller's expired permissions, if the cache has any.
+            // Ask a server for the caller's permissions. `outdated` holds the expired ones from the
+            // cache, if there are any, as a possible fallback in case no server answers.
             PermissionStep::AskServer { wait_max, outdated } => {
                 let renewal = timeout(
                     wait_max.unwrap_or(Duration::MAX),
@@ -327,9 +334,10 @@ impl CacheStore {
     /// Periodically drops the cached server data that nobody has used recently, and saves the rest
     /// to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
-        // Two counters show whether the cache has changed since it was last saved. The access
-        // revision rises when a token gains or loses access to some cached data. The data revision
-        // rises when the cached data itself changes.
+        // Two counters show whether the cache has changed since it was last saved to disk. The
+        // access revision rises when an ACL token gains or loses access to cached data, and such a
+        // change is saved immediately. The data revision rises when the cached data itself changes,
+        // and saving that can wait.
         let (mut saved_access_revision, mut saved_data_revision) =
             self.lock().cache.views.revisions();
         let mut saved_at = Duration::ZERO;
@@ -376,9 +384,9 @@ impl CacheStore {
             heard: last_heard,
             ..
         } = self.link.context();
-        // The cache file records the age of the cached data. Data that a server keeps up to date
-        // was last known to be current when the server's last message arrived, so pass the age of
-        // that message.
+        // Take a copy of the cache to write to disk. The copy records when each entry was last
+        // known to be current. For the entries that a server is streaming updates to, that is when
+        // the server's last message arrived. So `save` needs the age of that message.
         let saved = self
             .lock()
             .cache

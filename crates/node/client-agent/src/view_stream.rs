@@ -44,10 +44,10 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
             cache.views.lose(&id, context.heard);
             match result {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
-                // The server is too busy to run this stream, so the cached data that the stream
-                // updates gets no changes for a while. Keep that data, but wake the blocking
-                // queries that wait on it. Otherwise they would keep waiting on the cache, and miss
-                // changes made on the servers.
+                // The server is too busy to stream changes to this agent, so the cached data gets
+                // no updates for a while. Keep that data, but wake the blocking queries that wait
+                // for it to change, so that they wait at a server instead. Otherwise they would
+                // miss changes.
                 Err(_) if is_overloaded => cache.views.delay(&id),
                 // If the server does not know the token, the token loses access to all cached data,
                 // and not only to the data that this stream updates.
@@ -61,8 +61,9 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
                         ?topic, %error,
                         "a local view is unavailable: its reads go to the servers"
                     );
-                    // The server has failed the stream for some other reason. Drop the cached data
-                    // that the stream was updating, and do not cache that data again for a while.
+                    // The server cannot provide this stream of changes, so the cached data that
+                    // depends on it cannot be kept current. Drop that data. For a while, reads of
+                    // it go to the servers, and the agent does not try to cache it again.
                     cache.views.refuse(context.now, &id);
                 }
             }
@@ -100,19 +101,20 @@ async fn follow(
             ReceivedAnswer::Rows(rows) => {
                 let batch = batch_of(rows.decode().await?)?;
                 let log_position = batch.shared().answer().at;
-                // Drop the token's cached permissions if this batch shows that they have changed.
-                // Taking the lock is enough for that. Applying the batch to the cached data,
-                // further below, must go through `store.step`, which also wakes blocking queries
-                // and starts or stops streams.
+                // `batch` holds the changes that the server has just sent. If they show that the
+                // permissions of the caller's ACL token have changed, remove the old permissions
+                // from the agent's cache.
                 let has_changed_permissions = store
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // The cache records when each batch of updates arrived. It does not serve updated
-                // data to an ACL token whose permissions were last confirmed long before that time,
-                // since the token may have been revoked meanwhile. On a busy machine this task may
-                // run late, so recording the current time could withhold data wrongly. Use the
-                // arrival time of the server's last message instead.
+                // The cache records when each batch of changes arrived. It withholds the new data
+                // from an ACL token that a server last confirmed long before that time, because the
+                // token may have been revoked before the data changed.
+                //
+                // On a busy machine, this task may run long after the batch arrived. Recording the
+                // current time would make valid tokens look unconfirmed for too long, so record the
+                // arrival of the server's last message.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state

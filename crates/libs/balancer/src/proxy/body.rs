@@ -27,6 +27,8 @@ use crate::target::OpenRequest;
 
 pub const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+/// The gRPC status codes with which the balancer ends a call that has failed.
+///
 /// Source: gRPC documentation, "Status codes and their use in gRPC".
 pub const GRPC_UNAVAILABLE: &str = "14";
 const GRPC_DEADLINE_EXCEEDED: &str = "4";
@@ -52,9 +54,12 @@ pub enum ResponseBody {
 pub struct Lease {
     pub owner: Owner,
     pub is_grpc: bool,
-    /// The request's body, which is kept here only if the instance responded with a status other
-    /// than 2xx. If this body is still being uploaded when the response ends, the upload is
-    /// aborted. After a 2xx response the upload continues, because the instance may still read it.
+    /// The request's body, if the instance has rejected the request with a status other than 2xx.
+    /// When the response ends, the proxy checks whether the client is still uploading this body,
+    /// and if so aborts the upload.
+    ///
+    /// This is `None` after a 2xx response, because the instance may then still want the whole
+    /// body.
     pub refused: Option<RequestBody>,
     /// Counts the request as in progress at its instance until this struct is dropped.
     pub open: OpenRequest,
@@ -136,8 +141,12 @@ impl ResponseBody {
         }
     }
 
-    /// Releases the connection of a complete response for the next request, unless the instance has
-    /// rejected this request before the client finished sending it.
+    /// Called when a response is complete. Releases the connection to the service instance, so that
+    /// another request can use it.
+    ///
+    /// If the instance has rejected the request while its body was still being uploaded, the upload
+    /// is aborted. An HTTP/1 connection cannot be reused after that, because it has carried only
+    /// part of a request.
     fn end(&mut self) {
         let ResponseBody::Instance { body, lease, .. } = std::mem::take(self) else {
             return;
@@ -283,9 +292,9 @@ fn with_status(
             }
             false
         }
-        // An error normally ends the gRPC response, and the proxy must then add the missing status
-        // trailers. The exception is when the backend has reset its HTTP/2 stream. The proxy then
-        // resets the client's stream too, and sends no trailers.
+        // If the response fails, the proxy ends it with trailers that hold a gRPC status. That is
+        // unnecessary if the backend has reset its HTTP/2 stream. The proxy passes the reset on,
+        // which already tells the client why the call has failed.
         Some(Err(error)) => !is_reset(error),
         None => true,
     };

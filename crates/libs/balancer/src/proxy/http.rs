@@ -61,8 +61,9 @@ pub(super) struct Answer {
     pub exchange: Option<Rc<dyn Exchange>>,
     /// When the response must be complete.
     pub deadline: Option<Box<Deadline>>,
-    /// True if the client may never send the rest of its request, so that the connection cannot
-    /// carry another one.
+    /// True if the client's connection must close after this response. That is necessary if the
+    /// request's body has not arrived in full and might never arrive, because the proxy could not
+    /// tell where the next request begins.
     pub ends_connection: bool,
     /// True if the instance has cancelled the request. An HTTP/2 client's stream is cancelled too.
     pub is_cancelled: bool,
@@ -125,9 +126,9 @@ impl Worker {
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            // `close_unused` can take a `Family` (a group of backends) whose connections it must
-            // keep open. The connection pools of the balancer's configured services belong to no
-            // such group.
+            // Close the idle connections to addresses at which no service instance is left. For the
+            // services in the balancer's own settings, the pools know those addresses themselves.
+            // They need no `Family` (a group of backends) as a further source of addresses.
             let no_family = None;
             self.current().close_unused(no_family);
             self.routed.close_unused();
@@ -175,10 +176,14 @@ impl Worker {
             body: &body,
             is_answered: false,
         };
-        // `biased` makes `select!` poll `forward` first. `forward` stores the request's observer in
-        // `exchange`, and the later branches then find the observer in the same poll. The two
-        // branches named `never` do not complete. They run only for their side effects: sending
-        // `100 Continue`, and noticing that the client has closed its sending side.
+        // Forward the request, and abort it if the client loses its access meanwhile.
+        //
+        // `forward` routes the request, and stores the request's progress callbacks in `exchange`.
+        // Other branches need those callbacks, but are not woken when they are stored. So `biased`
+        // makes `select!` poll `forward` first.
+        //
+        // The two branches named `never` do not complete. They only send `100 Continue`, and notice
+        // if the client closes its sending side.
         let forwarded = tokio::select! {
             biased;
             result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
@@ -193,7 +198,9 @@ impl Worker {
 
         let exchange = exchange.into_inner();
         let is_body_withheld = interim.awaits_continue() && !body.has_begun();
-        // If the proxy responds by itself, nothing reads the rest of a body or of a tunnel.
+        // The client may still be sending a request body, or tunnel data after a `CONNECT`. If the
+        // proxy responds by itself instead of forwarding the request, nobody reads that input. The
+        // connection must then be closed after the response.
         let has_unread_input = is_connect || !body.is_complete();
         // `problem` explains a failure for the log, and is otherwise empty.
         let (mut answer, problem) = match forwarded {
@@ -278,8 +285,8 @@ impl Worker {
         if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
             let gathered = Box::pin(body.gather()).await;
             gathered.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-            // Set `Content-Length` even if the body turns out to be empty, because the client's
-            // request announced a body.
+            // Set `Content-Length` even if it is 0. The client sent a request with a body, and
+            // without the header, the backend would see a request that has no body at all.
             if let Some(length) = body.size_hint().exact() {
                 parts.headers.append(CONTENT_LENGTH, length.into());
             }
@@ -365,10 +372,9 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     .await;
 }
 
-/// A guard that notifies a request's observer (`exchange`) if the client disconnects before it has
-/// received a response. The disconnect drops the request's future, and this guard with it.
-///
-/// A client that first closes its sending side and then disconnects is reported twice.
+/// A guard that notices if a client disconnects before it has received a response. The disconnect
+/// drops the request's future, and this guard with it. The guard then reports the disconnect to
+/// `exchange`, the callbacks that follow the request's progress.
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,
@@ -377,10 +383,15 @@ struct WaitingClient<'a> {
 
 impl WaitingClient<'_> {
     /// Waits for the client to close its sending side, and reports that to the request's progress
-    /// callbacks (`self.exchange`). This future never completes. It needs no waker, because the
-    /// task that polls it also reads from the client.
+    /// callbacks (`self.exchange`). This future never completes, so that it can run in a `select!`
+    /// without ending the request.
+    ///
+    /// It registers no waker. The same task also reads from the client's socket, so the task is
+    /// woken anyway when the client closes its side.
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
-        // `interim.link()` is the state of an HTTP/1 client's connection, and `None` for HTTP/2.
+        // Wait until the client has closed its sending side (`has_ended`), and the request has
+        // callbacks (`exchange`) to report that to. Only HTTP/1 clients are watched, because an
+        // HTTP/2 client that gives up resets its stream instead.
         let closed = poll_fn(|_| {
             if let Some(exchange) = self.exchange.get()
                 && interim.link().is_some_and(|link| link.has_ended())

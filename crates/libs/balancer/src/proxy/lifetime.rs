@@ -20,7 +20,8 @@ pub struct Lifetime {
     /// Completes when new HTTP requests should use another connection. Connections that do not
     /// carry HTTP ignore this future.
     pub retirement: Pin<Box<dyn Future<Output = ()> + Send>>,
-    /// Completes when the connection must be reset, with everything that it carries.
+    /// Completes when the connection may not be used any more, for example because a certificate
+    /// has expired. The connection is then reset, even if requests are still in progress on it.
     pub end: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 

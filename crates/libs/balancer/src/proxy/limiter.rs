@@ -69,7 +69,8 @@ impl ConnectionLimiter {
         Some(Permit(self.clone()))
     }
 
-    /// Waits until a new connection or HTTP/2 request finds the proxy at its connection limit.
+    /// Waits until a new connection or HTTP/2 request finds the proxy at its connection limit. Each
+    /// worker thread waits here, and then closes idle client connections to make room.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
     }

@@ -282,7 +282,9 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
     let addresses = Addresses { client, local };
     let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
-        // Set up the connection, through the listener's `Admission` or else by its settings.
+        // Perform any TLS handshake with the new client, and find the handler that will route its
+        // traffic. If the user of this crate has supplied a hook for that (`admission`), call the
+        // hook. Otherwise, follow the listener's settings.
         //
         // Both branches give up `current`, which refers to the proxy's current configuration.
         // Holding it for the life of the connection would keep outdated routes and backends in

@@ -104,8 +104,9 @@ impl Refusal {
     /// Builds the 503 response that explains why no instance of a service can take a request.
     pub fn no_instance(settings: &LoadBalancer, name: &str, selection: &Selection) -> Refusal {
         let critical_count = selection.out_count();
-        // Instances that are "away" are unhealthy, and only kept because their agents may be
-        // restarting.
+        // If a service has no healthy instance, the balancer goes on trying the last known ones for
+        // a while, since they may still work while their agents restart. `is_away` is true during
+        // that time. Those instances are in `targets`, but must not be reported as healthy.
         let has_healthy_instance = selection.targets().next().is_some() && !selection.is_away();
         let text = if has_healthy_instance {
             format!("all instances of {name} have reached max_requests")

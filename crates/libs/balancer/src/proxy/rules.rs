@@ -123,12 +123,16 @@ impl Rules {
         Rules::of_admission(Arc::new(ByAcceptor(acceptor)), settings)
     }
 
-    /// Builds the configuration of a balancer that hands each new connection to `admission`, which
-    /// performs any handshake and creates the connection's handler. Only the `settings` that
-    /// concern the listener apply, because each backend has settings of its own.
+    /// Builds the configuration of a balancer whose routing is done by custom code. The balancer
+    /// passes each new connection to `admission`, which performs any handshake and creates a
+    /// handler that routes the connection's traffic.
+    ///
+    /// The handlers choose their own backends, so the parts of `settings` that describe backends
+    /// are ignored.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
-        // This balancer looks up no services itself, because the handlers that `admission` creates
-        // decide where requests go. So `services` stays empty.
+        // Custom code (`admission`) decides where this balancer's requests go, so the balancer
+        // never looks up services itself. Create a set of services that stays empty: none is
+        // selected by a request's host name, and there are no configured routes.
         let by_host = false;
         let route_count = 0;
         let (services, _) = Services::new(SelectionSettings::default(), by_host, route_count);
@@ -148,7 +152,9 @@ impl Rules {
         let selects_same = |name: &str| {
             let new = &self.settings;
             let old = &earlier.settings;
-            // `selected` returns the tags and the filter that an instance must match.
+            // The instances from before the reload can be reused only if the new settings would
+            // find the same ones in the catalog. So the required tags, the filter and the
+            // datacenter must be unchanged.
             new.selected(name) == old.selected(name) && new.datacenter == old.datacenter
         };
         self.services.inherit(&earlier.services, selects_same);

@@ -34,8 +34,9 @@ pub(super) struct Services {
     by_name: RwLock<BTreeMap<String, Arc<Service>>>,
     /// True if each request selects its service by host name, so that any name may be requested.
     by_host: bool,
-    /// Sends each new service to the code that runs the balancer, which then watches the service's
-    /// instances in the catalog. The channel's capacity doubles as the maximum number of entries in
+    /// When the balancer adds a service to `by_name`, it sends a handle for the service on this
+    /// channel. The code that runs the balancer receives the handle, and supplies the service's
+    /// instances from the catalog. The channel's capacity is also used as the limit on the size of
     /// `by_name`.
     new_services: mpsc::Sender<Instances>,
     /// A random number that identifies this balancer in `Via` headers.
@@ -49,7 +50,7 @@ pub(super) struct Service {
     pub retries: RetryBudget,
     /// What the balancer adds to the `Via` header of this service's requests.
     pub via: ViaEntry,
-    /// The current instances. Each `Instances` handle holds a receiver of this channel.
+    /// The service's current instances, among which the balancer chooses for each request.
     pub selection: watch::Sender<Arc<Selection>>,
     used_at_ms: AtomicU64,
     created_at_ms: u64,
@@ -95,7 +96,9 @@ impl Services {
         (services, receiver)
     }
 
-    /// Drops the services that have had no recent request, if services are selected by host name.
+    /// Makes the balancer forget the services that have had no recent request, so that it stops
+    /// watching them in the catalog. This applies only if requests select their service by host
+    /// name. Otherwise, the services come from the configuration, and are always needed.
     pub fn forget_unused(&self, now: Duration) {
         if self.by_host {
             let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
@@ -127,9 +130,10 @@ impl Services {
             .get(name)
             .is_some_and(|service| service.is_reusable(now_ms));
         if !was_just_added {
-            // The receiver drains this channel promptly, so it is only full if requests for new
-            // services arrive too fast. Reserve room in it first, so that the code below does not
-            // remove a service from `by_name` for a request that then fails.
+            // Adding a service takes room in the channel `new_services`, and room in `by_name`, for
+            // which another service may have to be evicted. Reserve the room in the channel first.
+            // If the channel is full, the request then fails before any service has been evicted
+            // for nothing.
             let slot = self.new_services.try_reserve().ok()?;
             let services_max = self.new_services.max_capacity();
             let is_full = by_name.len() >= services_max;
@@ -266,17 +270,16 @@ impl Service {
         self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
     }
 
-    /// Returns true while a task watches the catalog for this service's instances. That task holds
-    /// a receiver of `selection`, and drops the receiver if the catalog has no service of this
-    /// name.
-    ///
-    /// A request that waits for the first catalog read holds a receiver too. So this can stay true
-    /// for up to `FIRST_READ_TIME_MAX` after the task has stopped.
+    /// Returns true while anybody is waiting for updates of this service's instances, and so holds
+    /// a receiver of `selection`. That is either the task that watches the service in the catalog,
+    /// or a request that waits for the first catalog read. The task stops if the catalog has no
+    /// service of this name.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
     }
 
-    /// Returns the service's instances. For a new service, this waits for the first catalog read.
+    /// Returns the service's instances. If the balancer has not read them from the catalog yet,
+    /// this waits up to `FIRST_READ_TIME_MAX` for them.
     pub async fn selection(&self) -> Arc<Selection> {
         if !self.selection.borrow().is_known {
             let mut changes = self.selection.subscribe();
@@ -330,7 +333,9 @@ impl Instances {
         self.changes.borrow().missing_nodes(rows)
     }
 
-    /// Works like [`Instances::nodes_missing_from`], for a JSON response that is not decoded yet.
+    /// Takes the JSON of a `health/service` response, and returns the nodes that may have left the
+    /// cluster, because their instances have disappeared from that response. This is
+    /// [`Instances::nodes_missing_from`] for a response that is not decoded yet.
     #[deprecated(note = "decode the answer once, and use `nodes_missing_from` and `set_rows`")]
     pub fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
         let Ok(rows) = Instances::decode(answer) else {
@@ -375,7 +380,8 @@ impl Instances {
                 Some(Instances::pause_after(began.elapsed()))
             }
             Err(error) => {
-                // Return `None` if the balancer has dropped the service.
+                // The balancer may have dropped this service because it does not need it any more.
+                // In that case, return `None`, which tells the caller to stop watching the service.
                 let _service = self.published.upgrade()?;
                 tracing::warn!(
                     service = self.service, %error,
@@ -386,20 +392,24 @@ impl Instances {
         }
     }
 
-    /// Records that the balancer's token may not read any instance. Returns how long to wait before
-    /// the next update, or `None` if the balancer no longer needs the service.
+    /// Call this if ACLs deny the balancer's token access to this service's instances. The
+    /// balancer's error responses then name that as the cause.
+    ///
+    /// Returns how long the caller should pause before it queries the catalog again, which limits
+    /// CPU use. Returns `None` if the caller should stop watching the service.
     pub fn hide(&self) -> Option<Duration> {
         let is_hidden = true;
         let is_needed = self.publish(&[], &BTreeSet::new(), is_hidden);
         is_needed.then_some(UPDATE_PAUSE_MIN)
     }
 
-    /// Makes the instances in `rows` available to the balancer's requests. `is_hidden` is true if
-    /// the balancer's ACL token may not read any instance.
+    /// Makes the instances in `rows` available to the balancer's requests. Set `is_hidden` if ACLs
+    /// deny the balancer's token access to the instances, so that error responses can name that as
+    /// the cause.
     ///
-    /// Returns false if the caller should stop watching the service in the catalog. That is the
-    /// case if the balancer has dropped the service. It is also the case if the service's name came
-    /// from a request's host name, and the service has no instances.
+    /// Returns false if the caller should stop watching the service in the catalog, because the
+    /// balancer has dropped it. Also returns false for a service without instances whose name came
+    /// from a request's host name, because a client may have made that name up.
     fn publish(
         &self,
         rows: &[CheckServiceNode],
@@ -416,13 +426,16 @@ impl Instances {
         selection.is_hidden = is_hidden;
         let has_no_instances = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
-        // If service names come from the host names of requests, a client can make up any name.
-        // Each watched service costs a blocking query, so stop watching a service that has no
-        // instances. A later request for the same name starts a new lookup.
+        // The return value tells the caller whether to keep watching this service in the catalog.
+        // With `by_host`, the balancer watches whichever service a request's host name selects, and
+        // a client can make up any name. Each watch costs a blocking query, so return false if such
+        // a service has no instances.
         !(self.by_host && has_no_instances)
     }
 
-    /// Returns how long to wait after an update that took `update_time` to process.
+    /// Returns how long to pause before querying the catalog for a service's instances again.
+    /// `update_time` is how long the last response took to process. The pause grows with that time,
+    /// so that a large service that changes constantly does not take CPU time away from requests.
     pub fn pause_after(update_time: Duration) -> Duration {
         (update_time * UPDATE_PAUSE_FACTOR).clamp(UPDATE_PAUSE_MIN, UPDATE_PAUSE_MAX)
     }

@@ -142,8 +142,9 @@ impl Socket {
                 self.reset_on_close();
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
-            // The checks stop once the peer has acknowledged all data, and none was sent for a
-            // whole `interval`. The next write starts them again.
+            // While sent data is outstanding, the timer `next_check` makes this loop check
+            // regularly that the peer is alive. Stop the timer once the peer has acknowledged all
+            // data, and none was sent for a whole `interval`. The next write starts it again.
             let needs_watching = self.is_blocked || !peer.has_all(interval);
             if !needs_watching {
                 self.next_check = None;
@@ -206,14 +207,16 @@ impl Probe {
         self.observer.reset_on_close();
     }
 
-    /// True if new requests should take another connection.
+    /// Returns true if this connection should get no new requests, because it will soon have to
+    /// close. That happens, for example, when its TLS certificate is about to expire.
     pub fn is_retired(&self) -> bool {
         self.stage
             .as_ref()
             .is_some_and(|stage| stage.retired.is_cancelled())
     }
 
-    /// Waits until new requests should take another connection.
+    /// Waits until this connection should get no new requests, because it will soon have to close.
+    /// That happens, for example, when its TLS certificate is about to expire.
     pub async fn retired(self) {
         match self.stage {
             Some(stage) => stage.retired.cancelled().await,

@@ -88,7 +88,9 @@ async fn one_way(
         }
         return End::Closed;
     }
-    // The sender has failed. A reset discards undelivered data, so wait for its delivery first.
+    // The sender's connection has failed, so the proxy resets the receiver's connection too. A TCP
+    // reset discards any data that is still queued, so first wait until the receiver has got
+    // everything that was written to it.
     receiver.probe.delivered().await;
     receiver.probe.reset_on_close();
     End::SenderFailed
@@ -104,10 +106,12 @@ async fn finish(first_end: End, remaining: Pin<&mut impl Future>, first_sender: 
             _ = remaining => {}
             () = first_sender.closed() => {}
         },
-        // A write to one peer has failed. `first_sender` is the opposite peer, which is still
-        // connected. Allow some time to pass on to `first_sender` what the failed peer sent last.
-        // If the time runs out, `first_sender` may be stuck writing data that nobody reads, so
-        // reset its connection.
+        // One direction of the tunnel has ended, because data from the peer `first_sender` could
+        // not be written to the opposite peer. The `remaining` direction may still have data for
+        // `first_sender`, so give it some time to finish.
+        //
+        // It might never finish, because `first_sender` may be blocked in a write that the proxy
+        // has stopped reading, and so not read either. After the timeout, reset its connection.
         End::ReceiverFailed => {
             if timeout(first_sender.dead_after, remaining).await.is_err() {
                 first_sender.reset_on_close();

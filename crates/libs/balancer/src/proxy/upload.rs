@@ -38,7 +38,9 @@ pub struct RequestBody {
     /// because the body is too long to keep.
     buffer_offset: usize,
     has_sent_trailers: bool,
-    /// The number of the delivery attempt that this handle belongs to.
+    /// The proxy may try several times to send a request to a backend, and each attempt has its own
+    /// `RequestBody`. This is the number of this one's attempt. Only the latest attempt may read
+    /// from the client.
     attempt: u32,
 }
 
@@ -162,10 +164,6 @@ impl RequestBody {
     /// Reads a request body of unknown length into a buffer, for at most `GATHER_TIME_MAX` or until
     /// the buffer holds `GATHER_BYTES_MAX`. If the body ends before that, it can be sent with a
     /// `Content-Length` header, which old servers require.
-    ///
-    /// The same buffer keeps the body for retries, and is normally limited to `buffer_bytes_max`.
-    /// This function ignores that limit. The limit is only enforced if more of the body arrives
-    /// later, and the request can then not be retried.
     ///
     /// # Errors
     /// Fails if the client sends an invalid or incomplete body.
@@ -471,7 +469,8 @@ impl Body for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        // The size is exactly 0 only if neither buffered data nor trailers remain to be sent.
+        // The body has ended once the client has sent all of it (`source` is `None`), and no
+        // buffered data or trailers remain to be forwarded. `size_hint` is exactly 0 in that case.
         self.upload.as_ref().is_none_or(|upload| {
             upload.source.borrow().is_none() && self.size_hint().exact() == Some(0)
         })
@@ -512,8 +511,9 @@ const NO_BYTE_LIMIT: u64 = u64::MAX;
 const TOO_LONG: &str = "the body is longer than its limit";
 /// `RequestBody::gather` stops waiting for the end of a body once it has buffered this much.
 const GATHER_BYTES_MAX: usize = 16 << 10;
-/// How long the proxy waits for the end of a body of unknown length. A client that streams
-/// interactively to an instance sees this delay once, at the start of its request.
+/// How long the proxy holds back a request whose body has an unknown length. If the body ends
+/// within this time, the request can be forwarded with `Content-Length`, which old servers require.
+/// A client that streams its body sees this delay once, at the start of its request.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(50);
 /// How long a client may pause while the proxy discards the rest of its request. nginx uses the
 /// same limit.

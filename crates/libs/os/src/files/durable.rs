@@ -34,7 +34,9 @@ pub fn sync_data(file: &File) -> io::Result<()> {
     or_write_out(file.sync_data(), file)
 }
 
-/// Passes a file or a directory to the drive, which may keep it in its cache.
+/// Calls `fsync` on a file or a directory. On macOS, that alone does not make the data durable,
+/// because the drive may keep it in its cache. Call this for each of many files, and then call
+/// `sync_file_system` once to empty that cache.
 ///
 /// # Errors
 /// If the disk fails.
@@ -43,7 +45,9 @@ pub fn write_out(file: &File) -> io::Result<()> {
 }
 
 /// Makes many files on the file system of `directory` durable, and waits for the disk only once.
-/// See [`NEEDS_WRITE_OUT`] for which files this covers.
+///
+/// On Linux, this covers every file on that file system. On systems where [`NEEDS_WRITE_OUT`] is
+/// true, it covers only the files that were passed to `write_out` before.
 ///
 /// # Errors
 /// If the disk fails.

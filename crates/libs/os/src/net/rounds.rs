@@ -15,13 +15,18 @@ thread_local! {
     /// Incremented just before and just after each `yield_now` in `before_write`. If it changes
     /// while a task is yielding, other tasks on this thread are writing too.
     static YIELD_EVENTS: Cell<u64> = const { Cell::new(0) };
-    /// How many more calls of `before_write` on this thread return at once, without yielding to
-    /// other tasks.
+    /// `before_write` yields so that several tasks do their writes in one batch, which is faster.
+    /// If no other task was writing, the yield was wasted, and `before_write` skips it for a while.
+    /// This is the number of calls on this thread that will still skip it.
     static SKIPS_LEFT: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Lets the other ready tasks of this thread run first, so that their writes happen together. Call
-/// this just before writing a message.
+/// Call this just before writing a message to a socket. It yields, so that the other ready tasks of
+/// this thread can do their reads first, and all of them then write in one batch. That is faster
+/// than alternating between reads and writes, because each write evicts our code from the CPU's
+/// caches.
+///
+/// If a yield finds no other task that is about to write, the next calls return at once.
 pub async fn before_write() {
     let skips_left = SKIPS_LEFT.get();
     if skips_left > 0 {
@@ -31,10 +36,10 @@ pub async fn before_write() {
     let events_at_entry = count_yield_event();
     tokio::task::yield_now().await;
     let events_at_exit = count_yield_event();
-    // This task is about to write to a socket. It has just yielded, so that other tasks can get
-    // ready to write at the same time. Each of those tasks increments the same counter as this one.
-    // If only this task has incremented the counter, yielding was useless, so the next few writes
-    // do not yield.
+    // This task has just yielded, so that other tasks can do their socket writes in one batch with
+    // it, which is faster. Every task increments the thread's `YIELD_EVENTS` before and after such
+    // a yield. If no other task has done so meanwhile, the yield was wasted, so skip it for the
+    // next writes.
     let was_alone = events_at_exit == events_at_entry + 1;
     if was_alone {
         SKIPS_LEFT.set(SKIPPED_WRITES);
@@ -43,9 +48,9 @@ pub async fn before_write() {
 
 /// Increments the thread's counter `YIELD_EVENTS`, and returns its previous value.
 ///
-/// `before_write` calls this before and after it yields. If the two results are consecutive
-/// numbers, no other task has touched the counter in between. `before_write` then knows that no
-/// other task is about to write, and stops yielding for a while.
+/// Tasks yield before writing to a socket, so that their writes happen in one batch, which is
+/// faster. Each task calls this before and after its yield. If the two results are consecutive
+/// numbers, no other task was about to write, and the yield was wasted.
 fn count_yield_event() -> u64 {
     YIELD_EVENTS.replace(YIELD_EVENTS.get() + 1)
 }

@@ -132,9 +132,10 @@ fn with_both_families<T>(
     if address.is_ipv6() || !address.ip().is_unspecified() {
         return open(address);
     }
-    // Check first that the port is free for IPv4. If a previous process still held the port, the
-    // dual-stack bind below would fail. If that process then exited, the IPv4 fallback would
-    // succeed, and IPv6 would be lost for no reason.
+    // The code below tries a dual-stack socket, and falls back to IPv4 alone if that fails. Before
+    // that, fail if the port is in use for IPv4. Otherwise, a previous process could make the first
+    // bind fail, and then exit in time for the second to succeed. This process would end up without
+    // IPv6 for no reason.
     drop(open(address)?);
     let dual_stack_error = match open((Ipv6Addr::UNSPECIFIED, address.port()).into()) {
         Ok(dual_stack) => return Ok(dual_stack),

@@ -24,8 +24,9 @@ use super::process_table::{self, Table, ancestors};
 /// The exceptions are the children that `adopter` already had before, and their descendants.
 #[derive(Clone, Debug)]
 pub struct Adoption {
-    /// The id of the process that started the child program. On Linux, it becomes the parent of
-    /// that program's orphans.
+    /// The id of the process that has started a program and must be able to find all of that
+    /// program's processes. On Linux, it registers as a subreaper, so that those processes remain
+    /// its descendants even if their parents exit.
     pub adopter: i32,
     /// The children that the `adopter` process already had before it started the child program. It
     /// may have inherited them from a shell through `exec`, for example.
@@ -73,9 +74,12 @@ impl Adoption {
         }
     }
 
-    /// Returns true if the process `id` belongs to the child program: it descends from
-    /// `self.adopter`, but not through one of `self.bystanders`. Processes in the same process
-    /// group as `self.adopter` are excluded.
+    /// Returns true if the process `id` belongs to the program that the process `self.adopter` has
+    /// started. That is assumed for every descendant of `self.adopter`, with two exceptions:
+    ///
+    /// - The children that it already had before (`self.bystanders`), and their descendants.
+    /// - The members of its own process group, because a signal to that group would also hit
+    ///   `self.adopter` itself.
     pub(super) fn includes(&self, table: &Table, id: i32) -> bool {
         let Some(adopter) = table.get(&self.adopter) else {
             return false;

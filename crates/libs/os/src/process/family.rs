@@ -35,7 +35,9 @@ const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// A running program, together with all processes that it has started.
 pub struct Processes {
     tracking: Tracking,
-    /// True once this process has sent one of [`KEYBOARD_SIGNALS`] itself.
+    /// True once this process has sent SIGINT or SIGQUIT ([`KEYBOARD_SIGNALS`]) to the child
+    /// program. If the child then dies of such a signal, that does not show that the user has
+    /// pressed a key such as Ctrl-C.
     has_sent_interrupt: AtomicBool,
 }
 
@@ -103,9 +105,8 @@ impl Processes {
     pub fn include_detached(&self, adoption: &Adoption) {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.include_detached(adoption),
-            // With `Tracking::Descendants`, signals always go to all descendants of this process.
-            // The daemons that the child program has started are among them, so they need not be
-            // added.
+            // There is nothing to do in this mode. Signals already go to all descendants of this
+            // process, and that includes any daemons that the child program has started.
             #[cfg(linux_forms)]
             Tracking::Descendants { .. } => {}
         }
@@ -151,8 +152,9 @@ impl Processes {
         !matches!(self.tracking, Tracking::Groups(..))
     }
 
-    /// True if the child program may be in the terminal's foreground. Ctrl-C then reaches the child
-    /// without this process noticing.
+    /// Returns true if this process lets the child program become the terminal's foreground job.
+    /// While the child is in the foreground, Ctrl-C reaches only the child. So the caller cannot
+    /// rely on its own signal handlers to learn that the user has interrupted the child.
     pub fn hides_interrupts(&self) -> bool {
         self.loan().is_some()
     }
@@ -161,27 +163,32 @@ impl Processes {
     /// Ctrl-C or Ctrl-\. This process does not receive those keys while the child is in the
     /// terminal's foreground, so it has to infer them.
     ///
-    /// The result is only a guess, because an exit code such as 130 counts too. That is good enough
-    /// for deciding whether to stop the child's remaining processes. To decide whether to forward
-    /// the signal, use the stricter method `interrupt`.
+    /// The result is only a guess, because an exit code such as 130 counts too. Use it only to
+    /// clean up the child's remaining processes. Before signalling anything else, such as the
+    /// script that runs this process, use the stricter method `interrupt`.
     pub fn was_interrupted(&self, status: ExitStatus) -> bool {
         // Shells and many other programs exit with 128 plus the number of the signal.
         let signal = status.signal().or(status.code().map(|code| code - 128));
         self.hides_interrupts() && signal.and_then(keyboard_signal).is_some()
     }
 
-    /// Returns the Ctrl-C or Ctrl-\ that killed the child program without reaching this process, if
-    /// there was one. The caller can then forward that signal to its own process group. Call this
-    /// before [`Self::ended`].
+    /// Returns the signal that killed the child program, if it came from Ctrl-C or Ctrl-\ while the
+    /// child was the terminal's foreground job. Only the child gets such a signal. The caller
+    /// should forward it to its own process group, so that a script that runs this process stops
+    /// too.
     ///
-    /// As in a shell, the child must have died of the signal. An exit code such as 130 may have
-    /// another cause, and forwarding a signal would then end processes that nobody asked to stop.
+    /// An exit code such as 130 is not enough. It may have another cause, and forwarding a signal
+    /// would then end processes that nobody asked to stop.
+    ///
+    /// Call this before [`Self::ended`], which takes the terminal back from the child and so makes
+    /// this function return `None`.
     pub fn interrupt(&self, status: ExitStatus) -> Option<Interrupt> {
         let signal = keyboard_signal(status.signal()?)?;
         if !self.loan()?.is_in_use() {
             return None;
         }
-        // The signal may have come from this process, and not from the keyboard.
+        // If this process has sent SIGINT or SIGQUIT to the child itself, that may be what killed
+        // the child. Do not report it as a key press by the user.
         if self.has_sent_interrupt.load(Ordering::Relaxed) {
             return None;
         }

@@ -42,11 +42,13 @@ impl FollowedGroups {
         }
     }
 
-    /// Returns true while any process of the child program is running.
+    /// Returns true while any process of the child program is running. Call this repeatedly while
+    /// waiting for the program to exit.
     ///
-    /// This may also send signals. If one of those processes runs in its own process group, `send`
-    /// does not give it a SIGINT or SIGTERM, but relies on its parent to forward the signal. If
-    /// that parent has exited since, this function sends the signal to the group directly.
+    /// Each call also delivers signals that would otherwise be lost. `send` does not signal a
+    /// nested process group whose parent process is alive, and expects the parent to forward the
+    /// signal. A parent may exit without forwarding a SIGINT or SIGTERM, so this function then
+    /// sends it to the group directly.
     pub fn poll(&self) -> bool {
         let (mut groups, table) = self.refresh();
         for (group, signal) in groups.take_missed(&table) {
@@ -77,8 +79,9 @@ impl FollowedGroups {
         if groups.includes_detached() {
             // We are also tracking processes in other sessions, such as daemons that the child
             // program has started. Ignore such a process if we lack permission to signal it,
-            // because waiting for it could take forever. Never ignore a process in our own session,
-            // such as a command that runs under `sudo`.
+            // because waiting for it could take forever. A process in our own session, such as a
+            // command under `sudo`, is no daemon. It does the program's actual work, so we always
+            // wait for it.
             let own_session = table.get(&getpid().as_raw_pid()).map(|entry| entry.session);
             table.retain(|id, entry| Some(entry.session) == own_session || may_signal(*id));
         }
@@ -104,15 +107,17 @@ async fn forget_ended(groups: Weak<Mutex<Groups>>) {
     }
 }
 
-/// Forgets the groups that have ended. Returns true if the program is still being followed, and has
-/// a group besides the one in which it was started.
+/// Removes the process groups that have exited from `groups`, the list of a child program's process
+/// groups. Returns true if the list still has a group other than the one in which the program was
+/// started. Returns false if the list itself has been dropped.
 fn prune_and_check_other_groups(groups: &Weak<Mutex<Groups>>) -> bool {
     groups
         .upgrade()
         .is_some_and(|groups| lock_and_prune(&groups).has_others())
 }
 
-/// Locks the groups, and forgets those that have ended.
+/// Locks the list of a child program's process groups, and removes the groups that have no
+/// processes left.
 fn lock_and_prune(groups: &Mutex<Groups>) -> MutexGuard<'_, Groups> {
     let mut groups = groups.lock().unwrap_or_else(PoisonError::into_inner);
     groups.retain(|group| Pid::from_raw(group).is_some_and(group_exists));

@@ -15,8 +15,8 @@ use super::adoption::Adoption;
 use super::process_table::{Entry, Table, ancestors};
 
 /// These signals are sent directly to each process group of the child program, instead of relying
-/// on parent processes to forward them. A parent cannot catch SIGKILL or SIGSTOP. SIGCONT must also
-/// reach children whose parent was never stopped.
+/// on parent processes to forward them. A parent cannot forward SIGKILL or SIGSTOP, because it
+/// cannot catch them. SIGCONT undoes SIGSTOP, so it must reach the same groups.
 const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
 
 #[derive(Default)]
@@ -137,14 +137,15 @@ impl Groups {
         new_groups
     }
 
-    /// Returns the process groups to which `signal` should be sent now.
+    /// Returns the child program's process groups to which `signal` should be sent now.
     ///
-    /// A group is left out if its parent process is still alive and can forward the signal. The
-    /// group would otherwise get the signal twice, and many programs abandon their cleanup at a
-    /// second SIGTERM.
+    /// A group is left out if the process that started it is still alive and can forward the
+    /// signal. The group would otherwise get the signal twice, and many programs abandon their
+    /// cleanup at a second SIGTERM.
     ///
-    /// If a group is left out for SIGINT or SIGTERM, this function records that. `take_missed`
-    /// returns the group later if its parent exits.
+    /// That process might exit without forwarding a SIGINT or SIGTERM, and the group would then
+    /// keep running. So these two signals are recorded, and `take_missed` returns them later for
+    /// direct delivery.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {
         let with_parent = self.groups_with_parent(table);
         let mut recipients = Vec::new();
@@ -179,9 +180,11 @@ impl Groups {
         missed
     }
 
-    /// Returns true if the process `id` has an ancestor in one of the child program's process
-    /// groups. After `include_detached`, the orphans that this process has adopted from the program
-    /// count too.
+    /// Returns true if the process `id` belongs to the child program, because one of its ancestors
+    /// is in one of the program's process groups.
+    ///
+    /// A daemon that the program has started may have lost those ancestors. If `include_detached`
+    /// has been called, this function returns true for such a daemon too.
     fn belongs_to_program(&self, table: &Table, id: i32) -> bool {
         if let Some(adoption) = &self.adoption
             && adoption.includes(table, id)

@@ -21,8 +21,9 @@ pub const ENVIRONMENT_BYTES_MAX: usize = if cfg!(linux_forms) {
 /// more, but enforces at most `kern.maxfilesperproc`.
 const PORTABLE_OPEN_FILES_MAX: u64 = 10_240;
 
-/// How often the memory guard checks the process's memory. Between two checks, a process can touch
-/// only some tens of megabytes more.
+/// How often `guard_memory` checks whether this process has exceeded its memory limit and must be
+/// killed. The interval is so short that memory use can grow by only some tens of megabytes between
+/// two checks.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns how many files this process may have open, or `None` if there is no limit.

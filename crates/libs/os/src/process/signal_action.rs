@@ -24,9 +24,12 @@ pub(super) fn raise_with_default_action(signal: Signal) {
 
 /// Stops this process and the rest of its process group, and returns when this process continues.
 ///
-/// A parent that sees the group stop may send SIGCONT at any moment. If this thread raised its own
-/// stop signal after that, the process would stop a second time. So it raises the signal first, and
-/// blocks it until the group has been signalled. A SIGCONT in between discards the pending signal.
+/// The signal goes to the group, and also to this thread, so that the function cannot return before
+/// the process has stopped. The order of the two matters. The parent may send SIGCONT as soon as
+/// the group stops, and a signal to this thread after that would stop the process again.
+///
+/// So this thread blocks the signal, sends it to itself, signals the group, and then unblocks it. A
+/// SIGCONT in between discards the thread's pending signal.
 pub(super) fn stop_with_own_group(stop: Signal) {
     let _default = TemporaryAction::set(stop, libc::SIG_DFL);
     // SAFETY: the signal sets are valid, and no handler runs. The thread's mask is restored.

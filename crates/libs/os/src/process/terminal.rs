@@ -27,8 +27,9 @@ use super::followed_groups::{FollowedGroups, group_exists};
 use super::signal_action::{self, TemporaryAction};
 use super::task::spawn_boxed;
 
-/// How often to look for process groups that the child program has created. A group is recognized
-/// by its parent process, so it must be recorded before a Ctrl-C kills that parent.
+/// How often to look for new process groups that the child program has created, so that later
+/// signals reach them too. A group can be traced to the program only while the process that started
+/// it is alive, and a Ctrl-C may kill that process at any time.
 const GROUP_SCAN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// True if this process has a terminal on which its children can prompt, even if its standard input
@@ -62,9 +63,12 @@ impl JobSignals {
 /// Lends the terminal to a program's process group. Dropping the loan takes the terminal back.
 pub(super) struct TerminalLoan {
     group: Pid,
-    /// The task that suspends and continues this process together with the program.
+    /// The task that handles Ctrl-Z. When the child program that has the terminal is suspended, the
+    /// task suspends this process too. When the shell continues this process, the task continues
+    /// the child.
     job_control: JoinHandle<()>,
-    /// Ignores SIGTTIN and SIGTTOU, which would stop this process now that it is in the background.
+    /// Makes this process ignore SIGTTIN and SIGTTOU. While the child program has the terminal,
+    /// this process is a background job, and these signals would stop it if it used the terminal.
     _ignored: [TemporaryAction; 2],
 }
 
@@ -82,10 +86,10 @@ impl TerminalLoan {
             wants_terminal: io::stdout().is_terminal(),
         };
         job.lend_terminal();
-        // A process in `group` has been stopped if it read the terminal before the group was in the
-        // foreground, so continue the group. Do that at once, because a later SIGCONT could undo a
-        // Ctrl-Z that the user has typed meanwhile. `resume` is too slow, because it reads the
-        // process table first.
+        // The child program is already running. If it tried to read the terminal before it became
+        // the foreground job, the system has stopped it. So send SIGCONT to its process group. Do
+        // that immediately, because a later SIGCONT could undo a Ctrl-Z that the user has typed
+        // meanwhile.
         let _ = kill_process_group(group, Signal::CONT);
         TerminalLoan {
             group,
@@ -119,10 +123,12 @@ impl Drop for TerminalLoan {
 pub struct Interrupt(pub(super) Signal);
 
 impl Interrupt {
-    /// Sends the keyboard signal to the process group of this process, and then exits. The group
-    /// includes any script or pipeline that this process is part of.
+    /// Forwards the SIGINT or SIGQUIT that has killed the child program to this process's own
+    /// process group, and then exits. The terminal sent that signal only to the child. Without
+    /// forwarding, a script or pipeline that runs this process would continue despite the user's
+    /// Ctrl-C.
     ///
-    /// Source: "Signals" in the manual of Bash, which is the `sh` of macOS.
+    /// Source: "Signals" in the manual of Bash.
     pub fn pass_on(self) -> ! {
         let Interrupt(signal) = self;
         let _ignored = TemporaryAction::ignore(signal);
@@ -138,13 +144,15 @@ impl Interrupt {
     }
 }
 
-/// The child program, as job control sees it.
+/// A child program that this process suspends, continues and moves to the terminal's foreground, as
+/// a shell does with a job.
 struct Job {
     /// The process group that the child program was started in. Its id is the child's process id.
     first_group: Pid,
     /// All of the program's process groups, including those that it has started itself.
     groups: FollowedGroups,
-    /// True if the program is to get the terminal whenever this process is in the foreground.
+    /// True if the child program should be made the terminal's foreground job, so that it can read
+    /// the keyboard. That is done only while this process is in the foreground itself.
     wants_terminal: bool,
 }
 
@@ -182,15 +190,18 @@ impl Job {
                 self.suspend(stop);
             }
             self.resume();
-            // If no shell controls this process, the system ignores its attempt to stop, and
-            // `suspend` returns at once. The resumed child then tries to use the terminal and stops
-            // again. The pause keeps that from becoming a busy loop.
+            // `suspend` above should stop this process together with the child, until the user's
+            // shell continues both. If no shell controls this process, the system ignores the stop,
+            // and `suspend` returns at once. The resumed child then tries to use the terminal and
+            // stops again. This pause keeps that from becoming a busy loop.
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Returns the signal that has stopped the program, or `None` if it has not stopped. Any signal
-    /// other than SIGTTIN and SIGTTOU is reported as SIGTSTP. The program is not reaped.
+    /// Returns why the child program is stopped, or `None` if it has not stopped. SIGTTIN or
+    /// SIGTTOU means that it tried to use the terminal from the background. The caller handles
+    /// every other stop like a Ctrl-Z, so SIGTSTP is returned for all of those. This function does
+    /// not reap the child.
     fn stop_signal(&self) -> Option<Signal> {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
         let Ok(Some(status)) = waitid(WaitId::Pid(self.first_group), options) else {

@@ -49,8 +49,9 @@ struct Round {
     /// The service's instances as previously fetched from other agents. They stay in use unless
     /// this fetch returns newer ones.
     earlier: Option<SealedRows>,
-    /// The newest known list of the service's instances, which is set once the other agents have
-    /// been asked. It holds `None` if no list with a server's signature was found.
+    /// The outcome of this attempt to fetch a service's instances from the client agents that cache
+    /// them for server outages. The cell is empty until the attempt has finished. It then holds the
+    /// newest known list of instances, or `None` if there is no valid one.
     newest: OnceCell<Option<SealedRows>>,
 }
 
@@ -72,9 +73,12 @@ pub struct Keepers {
     /// The addresses of the live keepers, by node name. A keeper is a client agent that caches
     /// services for other agents to use during a server outage.
     pub(super) living: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The last known addresses of the client agents that cache services for others during a server
-    /// outage. This list is the fallback for when gossip shows no such agent alive, as after this
-    /// agent has left the gossip pool. It is updated only while this agent knows of a server.
+    /// The last known addresses of the keepers (client agents that cache services for others during
+    /// a server outage). They are used when gossip shows no live keeper, as after this agent has
+    /// left the gossip pool.
+    ///
+    /// The list should show the keepers from before an outage, so it is not updated while this
+    /// agent knows of no server.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
     /// The credentials with which this agent authenticates to other client agents: a certificate,
     /// and a server-signed `Note` that vouches for the certificate. `None` if no server has issued
@@ -97,9 +101,11 @@ impl Keepers {
         })
     }
 
-    /// Fetches a service's instances from the client agents that store them for use during a server
-    /// outage. Returns the newest list among their replies and the previously fetched list. Only
-    /// lists that a server has signed are accepted.
+    /// Fetches a service's instances while no server is reachable. This agent asks the keepers,
+    /// which are other client agents that cache services for such an outage.
+    ///
+    /// Returns the newest list among their replies and the previously fetched list. A list is
+    /// accepted only if a server has signed it, so that a keeper cannot forge one.
     pub async fn list(&self, now: Duration, service: &ServiceName) -> Option<SealedRows> {
         let credentials = &self.pass.load_full()?;
         let round = self.current_round(now, service);
@@ -161,8 +167,9 @@ fn cached_bytes(service: &ServiceName, list: Option<&SealedRows>) -> usize {
     LIST_FIXED_BYTES + service.as_str().len() + list.map_or(0, |list| list.rows.bytes())
 }
 
-/// Asks the client agent at `keeper` for its stored list of a service's instances. Returns `None`
-/// unless it sends a list that a server has signed.
+/// Fetches a service's instances while no server is reachable. `keeper` is the address of another
+/// client agent, which caches services for such an outage. Returns `None` unless that agent sends a
+/// list that a server has signed, which proves that the list is not forged.
 async fn ask(
     credentials: &KeeperCredentials,
     keeper: SocketAddr,

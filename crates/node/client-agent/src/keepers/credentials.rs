@@ -47,9 +47,8 @@ pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
     /// A server's statement that this agent, identified by `certificate`, may exchange cached
-    /// service instances with other client agents. The statement has an expiry time. Its field
-    /// `is_checked` is true if the server verified this agent's ACL token, and false if ACLs were
-    /// disabled.
+    /// service instances with other client agents. The agent presents it on each connection to one
+    /// of them. The statement has an expiry time.
     pub note: Note,
     /// A server's signature over `note`, the statement that this agent may connect to other client
     /// agents. Those agents verify the signature to make sure that a server really issued the
@@ -70,8 +69,12 @@ impl KeeperCredentials {
         let _ = std::fs::remove_file(data_dir.join(FILE));
     }
 
-    /// Creates a self-signed certificate, and asks a server to sign a statement (a `Note`) that
-    /// vouches for it. Saves both in `data_dir`.
+    /// Obtains the credentials that this agent needs to exchange cached services with other client
+    /// agents during a server outage.
+    ///
+    /// Creates a self-signed certificate, and asks a server to sign a permit (a `Note`) for it. The
+    /// other agents accept the certificate only together with that permit. Saves both in
+    /// `data_dir`.
     pub async fn request(
         agent: &dyn Cluster,
         caller: Caller,
@@ -190,10 +193,10 @@ impl KeeperCredentials {
     /// Returns true if `note`, the permit that another agent has presented, is valid. It must name
     /// that agent's `certificate`, must not have expired, and must be signed by a server.
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
-        // `self.note` is this agent's server-signed authorization, and `note` is that of the agent
-        // at the other end of the connection. `is_checked` means that the server verified the
-        // agent's ACL token before signing. If our token was verified, require the same of the
-        // other agent.
+        // `self.note` is this agent's permit from the servers, and `note` is that of the connecting
+        // peer. A permit has `is_checked` set if the server verified the agent's ACL token, which
+        // it does only with ACLs enabled. So if our permit has the flag, the cluster uses ACLs, and
+        // a permit from a time without ACLs must not grant access.
         let lacks_acl_check = self.note.is_checked && !note.is_checked;
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms

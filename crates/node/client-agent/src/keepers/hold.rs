@@ -44,7 +44,8 @@ const NAMES_WAIT: Duration = Duration::from_secs(3);
 /// The most client agents that can fetch service instances from this agent at the same time.
 /// Further agents have to wait.
 const ASKERS_MAX: usize = 1024;
-/// The time limit for answering one agent's request. The requesting agent gives up after this time
+/// During a server outage, other client agents fetch cached service instances from this agent. This
+/// is the time limit for serving one such request. The requesting agent gives up after this time
 /// anyway.
 const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The pause after a failure to accept a connection, for example for lack of file descriptors.

@@ -90,15 +90,16 @@ pub(super) async fn run(
         if is_still_valid {
             own_permissions::load(store, &tokens.borrow(), data_dir);
         }
-        // `saved` holds the credentials for connecting to other client agents. It is safe to
-        // install them even if they have expired, because the agent at the other end of a
-        // connection checks the expiry.
+        // Use the saved credentials, so that this agent can fetch services from other client agents
+        // even if it restarts during a server outage. Their expiry need not be checked here,
+        // because the agent at the other end of each connection checks it.
         keepers.pass.store(Some(Arc::new(saved)));
     }
     let is_keeper = listener.is_some();
-    // Becomes true once this agent knows of a keeper (a client agent that caches services for
-    // others during a server outage). Until then, the agent does not ask the servers for the
-    // credentials that it would need to connect to a keeper.
+    // True if this agent is a keeper (a client agent that caches services for others during a
+    // server outage), or has seen one in the gossip pool. Only then does it ask the servers for the
+    // credentials with which agents connect to keepers. In a cluster without keepers, those would
+    // be useless.
     let has_keepers = watch::Sender::new(is_keeper);
     let keeping = async {
         if let Some(listener) = listener {
@@ -215,9 +216,8 @@ async fn renew_credentials(
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
                 // This agent's credentials let it share cached service instances with other client
                 // agents during a server outage. If the server has denied the agent's ACL token,
-                // the agent has lost that right, so delete the credentials. The file of ACL rules
-                // that `own_permissions` wrote can stay, because it is only loaded together with
-                // credentials.
+                // the agent has lost that right. So delete the credentials, both from memory and
+                // from disk.
                 if matches!(error, ClusterError::Denied(_)) {
                     keepers.pass.store(None);
                     if let Some(data_dir) = &data_dir {

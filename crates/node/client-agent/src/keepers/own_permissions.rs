@@ -18,10 +18,14 @@ use crate::cache_file;
 
 const FILE: &str = "keeper-rights.bin";
 
-/// The hashes of the tokens in ascending order, each once, with their rules.
+/// The contents of the file in which the agent saves the ACL rules of its DNS token and its default
+/// token, for use after a restart during a server outage. Each entry holds the hash of a token and
+/// the token's rules. The entries are sorted by hash, without duplicates.
 type SavedRules = Vec<(Vec<u8>, TokenRules)>;
 
-/// Resolves the permissions of the DNS token and the default token, and saves their rules.
+/// Fetches the ACL rules of the agent's DNS token and default token, and saves them in `data_dir`.
+/// These tokens apply to DNS queries, and to requests that carry no token. With the saved rules,
+/// the agent can authorize both even if it restarts while no server is reachable.
 pub(super) async fn renew(store: &Arc<CacheStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
     let mut by_hash = SortedMap::new();
     for (hash, caller) in hashed_tokens(tokens) {

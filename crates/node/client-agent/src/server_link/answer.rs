@@ -21,7 +21,8 @@ pub type ReadResult = Result<Arc<SharedAnswer>, ClusterError>;
 pub enum ReceivedAnswer {
     /// The answer to a read.
     Rows(Arc<ReceivedRows>),
-    /// The answer to any request other than a read, or an error.
+    /// Any other answer: either the result of a request that is not a read, or an error for a
+    /// request of any kind.
     Reply(Arc<Reply>),
 }
 
@@ -44,14 +45,15 @@ impl ReceivedAnswer {
 
     /// Turns a failure reply into an `Err`.
     ///
-    /// `is_uncertain` means that the request was also sent to a second server, which may have
-    /// applied it. Any failure then becomes `LeadershipLost`, which tells the caller that the
-    /// outcome is unknown.
+    /// The agent may resend a request to another server if the first one does not answer.
+    /// `is_uncertain` means that it has done so, and that the server that did not send this reply
+    /// may have applied the request. A failure then becomes `LeadershipLost`, which tells the
+    /// caller that the outcome is unknown.
     ///
-    /// With `is_uncertain`, the reply "another datacenter owns this data" also counts as a failure.
-    /// The caller normally reacts to that reply by forwarding the write to the owner. But the write
-    /// may still be pending on the second server, which would apply it if its datacenter became the
-    /// primary. The write would then be applied twice.
+    /// With `is_uncertain`, the same goes for a reply that only the primary datacenter may apply
+    /// this write. The caller would otherwise forward the write to the primary, while it may still
+    /// be pending on the other server. If that server's datacenter then became the primary, the
+    /// write would be applied twice.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         let is_rejected = self.is_failure() || self.is_owned_elsewhere();
         if is_uncertain && is_rejected {

@@ -91,7 +91,9 @@ pub struct Dialer {
     /// server refuses this agent, and when this agent cannot connect to a remote datacenter.
     /// `ServerLink` clears it once a server accepts this agent.
     pub refusal: Mutex<Option<String>>,
-    /// The last server that had the data of another cluster.
+    /// The address of the server that this agent has most recently rejected because the server
+    /// holds the data of a different cluster. Other parts of the agent subscribe to this channel to
+    /// learn of such servers.
     pub foreign_server: watch::Sender<Option<SocketAddr>>,
     /// Set if the servers are in another datacenter, and `None` for the agent's own datacenter.
     pub remote: Option<Remote>,
@@ -99,9 +101,9 @@ pub struct Dialer {
 
 /// The extra settings of a `Dialer` whose servers are in another datacenter.
 pub struct Remote {
-    /// On a client agent, the handle to its own datacenter. The server that the agent is connected
-    /// to there relays connections to the remote datacenter. `None` on a server, which connects
-    /// directly.
+    /// A client agent does not connect to the servers of another datacenter directly. A server in
+    /// its own datacenter relays the connection, and this handle is used to find that server.
+    /// `None` if this agent is a server itself, and so needs no relay.
     pub through: Option<Arc<dyn Cluster>>,
     /// Cancelled when the agent is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
@@ -111,9 +113,9 @@ impl Dialer {
     /// Connects to a server, greets it, and checks that it belongs to this agent's cluster.
     pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
         if let Some(remote) = &self.remote {
-            // For a server in our own datacenter, only refusals are saved for later error messages.
-            // For a remote datacenter, save every error. The connection may be relayed by a local
-            // server, and the error may hold that server's explanation of what went wrong.
+            // The server is in another datacenter. If connecting fails, save the error, so that
+            // later "no leader" errors can show it. A server in our own datacenter may have relayed
+            // the connection, and the error may hold its explanation of what went wrong.
             let opened = Box::pin(self.open_remote(remote, address)).await;
             if let Err(error) = &opened {
                 self.record_refusal(format!("cannot use the server {address}: {error}"));
@@ -183,8 +185,9 @@ impl Dialer {
         }
     }
 
-    /// Connects to the local server that this agent currently uses. Retries until the caller gives
-    /// up, because the agent may be switching to another server.
+    /// Connects to the server in this agent's own datacenter that the agent currently uses, so that
+    /// this server can relay a connection to another datacenter. Retries until the caller gives up,
+    /// because the agent may be switching to another server.
     async fn dial_current_server(&self, own_datacenter: &dyn Cluster) -> OpenConnection {
         loop {
             if let Some(server) = own_datacenter.current_server()

@@ -233,26 +233,30 @@ impl ServerLink {
         (answers, ActiveRequest { link: self, ticket })
     }
 
-    /// Records that a server's answer is being returned to a client. Later reads then skip the
-    /// agent's cached data until it has caught up, so that clients do not see an older state.
+    /// Call this when a server's answer is returned to a client. It records the newest Raft log
+    /// position that the servers have reported. Later reads use the agent's cache only once the
+    /// cache has reached that position, so that a client never sees older data after newer data.
     pub fn note_shown(&self) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.seen_at;
     }
 
-    /// Records that a client has seen cached data as of Raft log `position`, so that later reads
-    /// do not return older data.
+    /// Records that a client has seen cached data as of Raft log `position`, so that later reads do
+    /// not return older data.
     ///
-    /// `position` is capped at the highest position that a server has reported. Data loaded from
-    /// disk may come from another cluster, with a position that this cluster's log has not reached.
+    /// `position` is capped at the highest position that a server has reported. A cache file on
+    /// disk may come from another cluster with a much longer log. Without the cap, all data from
+    /// the current cluster would then look too old to be served from the cache.
     pub fn note_shown_at(&self, position: u64) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.shown_at.max(position.min(contact.seen_at));
     }
 
-    /// Returns whether a leader is known, and how long ago it was last heard from, according to the
-    /// last message from a server. While no server is connected, no leader is known, and the time
-    /// since that message is added.
+    /// Returns whether a leader is known, and how long ago it was last heard from. Both values come
+    /// from the last message that a server has sent to this agent.
+    ///
+    /// If no server is connected, the result says that no leader is known. Its `last_contact_ms`
+    /// then also includes the time that has passed since that message.
     pub fn contact(&self) -> Contact {
         let state = self.state();
         let LastContact {
@@ -335,9 +339,10 @@ impl ServerLink {
             Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
                 let rules = self.request_rules(caller, Consistency::Stale).await;
                 let supports_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
-                // Since the first attempt, the agent may have switched to a newer server that
-                // supports tokens. Keep the token in that case, or the request would run with
-                // anonymous permissions.
+                // The server did not understand the request. If that is because it is too old to
+                // know ACL tokens, repeat the request without a token. But if the agent's current
+                // server does support tokens, repeat it with the token, or it would wrongly run
+                // with anonymous permissions.
                 let caller = if supports_tokens {
                     caller.clone()
                 } else {

@@ -12,8 +12,9 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 
 /// The first `FREE_BYTES` of each answer from a server do not count against the memory limit
-/// `PROCESS_BUDGET`. A server sends only one long answer at a time, so the agent never holds many
-/// half-received answers that each use this much uncounted memory.
+/// `PROCESS_BUDGET`, so that answers of ordinary size never fail for lack of memory. Half-received
+/// answers cannot pile up in this allowance, because a server sends only one multi-part answer at a
+/// time.
 const FREE_BYTES: usize = 8 << 20;
 
 /// The process-wide memory limit for answers from servers that are longer than `FREE_BYTES`. It is
@@ -64,7 +65,9 @@ impl Parts {
             .fetch_add(self.counted_bytes() - counted_before, Relaxed);
     }
 
-    /// False if other huge answers have left too little memory for this one.
+    /// Returns false if the agent cannot afford to keep this answer from a server in memory. That
+    /// happens if it is longer than `FREE_BYTES`, and exceeds the process's memory budget together
+    /// with other answers of that size. A single answer is always allowed, however long.
     pub fn has_room(&self) -> bool {
         let own_bytes = self.counted_bytes();
         let used_bytes = self.budget.used_bytes.load(Relaxed);

@@ -142,14 +142,15 @@ impl Traffic {
         // failed, for example because the consumer is slow and the channel is full. The stream is
         // then cancelled, and the consumer opens a new one from the last change that it received.
         let finished = if received.is_failure() && !is_stream {
-            // The server has reported a failure. If the request was also sent to another server
-            // that has not replied yet, `refused` keeps the request waiting for that reply. Streams
-            // are never sent to two servers, so a failed stream takes the last branch and ends.
+            // The server has reported a failure for an ordinary request, which expects a single
+            // answer. If the request was also sent to another server that has not replied yet,
+            // `refused` keeps it waiting, because that server may still succeed.
             self.requests.refused(id, number)
         } else if received.is_owned_elsewhere() {
-            // The server has refused the write because another datacenter owns the data. `declined`
-            // records that this server has certainly not applied the write. If the write was also
-            // sent to another server, it keeps waiting for that server's reply.
+            // The server has refused a write, because only another datacenter may change this data.
+            // `declined` records that this server has certainly not applied the write. If the write
+            // was also sent to a second server, the caller keeps waiting for that server's reply,
+            // because that server may have applied it.
             self.requests.declined(id, number)
         } else {
             self.requests.answered(id, number)
@@ -179,10 +180,13 @@ impl Traffic {
             return Ok(PendingWork::Handled);
         };
         let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
-        // The server has sent the cluster's status without being asked. If the leader is unchanged,
-        // this agent need not poll for the status so soon, and `reported_status` postpones the next
-        // poll. It returns false if the sender is not the server that this agent currently uses.
-        // The status is then ignored.
+        // The agent polls its server for the cluster's status, but this status arrived without
+        // being asked for. So `reported_status` postpones the next poll. It does not after a change
+        // of leader, which all agents hear of at once, because they would then all poll at the same
+        // moment.
+        //
+        // A status from any server other than the agent's current one is ignored, because that
+        // server may be cut off from the leader.
         let is_from_current_server = self.requests.reported_status(now, id, has_same_leader);
         if !is_from_current_server {
             return Ok(PendingWork::Handled);
@@ -192,11 +196,11 @@ impl Traffic {
         Ok(PendingWork::Status)
     }
 
-    /// Stores a part of a long answer until the rest arrives.
+    /// A server sends a long answer in several parts. This function stores one part until the
+    /// others have arrived.
     ///
-    /// If the answer is to a read and exceeds the memory limit, that read fails at once. Waiting
-    /// for memory would hold up the short answers on the same connection. Answers to other kinds of
-    /// request are always stored.
+    /// If the answer to a read exceeds the agent's memory limit, that read fails at once. Waiting
+    /// for memory would hold up the short answers on the same connection.
     fn add_part(
         &mut self,
         now: Duration,
@@ -307,7 +311,8 @@ impl Traffic {
 
 /// What remains to be done about a received message once the lock on `Traffic` is released.
 pub enum PendingWork {
-    /// Nothing remains to be done.
+    /// The server's message has been handled completely, so the task that received it has nothing
+    /// more to do.
     Handled,
     /// The server has sent its status, so it accepts this agent.
     Status,

@@ -21,7 +21,8 @@ use crate::shared_answer::Rows;
 /// subscribers.
 const READERS_PER_TURN: usize = 64;
 
-/// Sends the bytes of a batch without waiting. Returns false if it could not, and sent nothing.
+/// A function that writes an encoded batch of data changes to one subscriber's connection, without
+/// waiting. It returns false, and writes nothing, if the connection cannot take the bytes at once.
 pub(crate) type SendNow = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// The subscribers that are asleep while they wait for changes. One shared task writes new changes
@@ -43,7 +44,8 @@ struct SleepingReader {
 /// the subscriber, and advances its `position` past the changes that were written.
 pub(super) struct DirectReader<'a> {
     list: &'a DirectReaders,
-    /// The subscriber's key in `list`.
+    /// The key under which this subscriber to data changes is registered in `DirectReaders`. It is
+    /// needed to remove the entry when this guard is dropped.
     number: u64,
     position: &'a mut Position,
     woken: oneshot::Receiver<()>,

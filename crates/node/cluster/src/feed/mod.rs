@@ -29,11 +29,10 @@ use crate::shared_answer::{Rows, SharedAnswer};
 use crate::{Cluster, ClusterError, Read, Wait};
 
 /// A client that subscribes to changes remembers how far it has read, so that it can resume after a
-/// disconnect. While its data does not change, it is still sent a newer resume point at this
-/// interval, so that the point does not grow too old.
+/// disconnect. Even if none of its data changes, it is sent a newer resume point at this interval.
 ///
-/// The streams that update the caches of client agents do not need this, and use the longer
-/// `VIEW_WAIT_TIME`.
+/// Servers keep only recent changes. A client whose resume point is older than those would have to
+/// fetch all of its data again.
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 
@@ -77,7 +76,8 @@ struct FeedSource {
     key: GroupKey,
 }
 
-/// The most recent changes that a shared background task has fetched for its subscribers.
+/// Subscribers that follow the same query share one background task, which fetches the changes to
+/// the query's data. This is the task's latest result, which it publishes to those subscribers.
 struct Latest {
     /// The most recently fetched changes, or `None` before the first ones. After an error, no more
     /// changes are fetched, and all subscribers get the error.
@@ -85,11 +85,13 @@ struct Latest {
     /// The position in the stream of changes at which the subscribed data last changed. If it has
     /// not changed yet, this is the position at which the subscription started.
     quiet_from: Position,
-    /// The point up to which the stream of changes has been read. The subscribed data did not
-    /// change between `quiet_from` and `quiet_until`.
+    /// The position up to which the stream of changes has been read. The subscribed data has not
+    /// changed since the earlier position `quiet_from`. So a subscriber that is between the two can
+    /// move its resume point forward to here without missing anything.
     quiet_until: Position,
-    /// Counts how often the servers may have lost writes that were already passed to subscribers.
-    /// When it rises, each subscriber checks its position with the leader.
+    /// Counts the events, such as a restore from a snapshot, that may have undone writes which
+    /// subscribers have already received. When the count rises, each subscriber asks the leader
+    /// whether the point up to which it has read the changes is still valid.
     rewind_count: u64,
 }
 
@@ -100,14 +102,14 @@ struct FetchedBatch {
 }
 
 impl Latest {
-    /// Returns true if a new subscriber, which has read up to the position `reader`, can share an
-    /// existing task that fetches changes for the same query. `self` is the latest result of that
-    /// task.
+    /// Returns true if a new subscriber can share an existing task that fetches changes for the
+    /// same query. `self` is that task's latest result, and the subscriber has read up to the
+    /// position `reader`.
     ///
-    /// If the task has fetched a batch of changes, the subscriber can compare its position with
-    /// that batch, and fetch any missed changes itself. Without a batch, missed changes would go
-    /// unnoticed. The result is then true only if the subscriber has read at least up to the task's
-    /// starting position.
+    /// A subscriber notices that it has missed changes by comparing its position with the start of
+    /// the task's latest batch, and then fetches them itself. A task that has seen no change yet
+    /// has no batch to compare with. It can be shared only if the subscriber has read at least up
+    /// to where the task started.
     fn serves(&self, reader: Position) -> bool {
         match &self.fetched {
             Ok(Some(_)) => true,
@@ -186,9 +188,11 @@ fn is_reader_ahead(batch: &Rows<Batch>) -> bool {
 }
 
 impl FeedReader {
-    /// Subscribes to the changes that follow those that [`read`] has returned for this query. If
-    /// possible, the subscriber shares a background task with others that have the same query and
-    /// token. Otherwise it starts a new task.
+    /// Subscribes to the changes that follow those that [`read`] has returned for this query.
+    ///
+    /// Subscribers with the same query and token share one background task that fetches the
+    /// changes. A new task is started if there is none yet, if the existing one has failed, or if
+    /// joining it could make this subscriber miss changes.
     pub fn new(
         cluster: Arc<dyn Cluster>,
         query: FeedQuery,
@@ -262,18 +266,18 @@ impl FeedReader {
         if may_have_lost_writes {
             return self.position;
         }
-        // The subscribed data did not change between `quiet_from` and `quiet_until`. If this
-        // subscriber has read up to some point in that range, it can skip to `quiet_until` without
-        // missing anything.
+        // The subscribed data did not change between the positions `quiet_from` and `quiet_until`.
+        // If this subscriber has read up to some point between them, it can skip to `quiet_until`
+        // without missing anything.
         //
-        // One write can make several changes, and the subscriber may have received only some of
-        // them. So compare the start of the range with `whole_index`, the last write that it has
-        // received completely.
+        // The subscriber must have received the write at `quiet_from` completely, and one write can
+        // make several changes. So the first comparison uses `whole_index`, the last write of which
+        // it has received all changes.
         let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
             && self.position.index <= quiet_until.index;
-        // `quiet_until` is the position up to which the shared background task has read the stream
-        // of changes. One write can make several changes, so that position may be in the middle of
-        // a write. Its `place` is `Some` in that case.
+        // `quiet_until` is the position in the stream of changes to which this subscriber may skip
+        // ahead. It skips only to a position between two writes. A position among the several
+        // changes of one write has its `place` set.
         let ends_after_whole_write = quiet_until.place.is_none();
         let is_catching_up = self.catching_up.is_some();
         // This subscriber may jump forward to the position `quiet_until` if its data has not
@@ -352,10 +356,10 @@ impl FeedReader {
             // connection. `reader` is a guard. Dropping it ends that arrangement, and advances
             // `self.position` past the changes that the task has written in the meantime.
             let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
-            // From now on, a shared background task writes new changes straight to this
-            // subscriber's connection. But it does not write changes that arrived just before the
-            // `add` above. If there are any, the subscriber must handle them itself. Otherwise it
-            // can sleep until it is woken.
+            // This subscriber has just registered to have a shared background task write new
+            // changes straight to its connection. The task does not write changes that it published
+            // before the registration. If there are any, the subscriber must handle them itself.
+            // Otherwise it can sleep until it is woken.
             if matches!(self.latest.has_changed(), Ok(false)) {
                 reader.woken().await;
                 return Ok(None);
@@ -472,8 +476,11 @@ impl FeedSource {
         }
     }
 
-    /// Fetches the changes since `after` from the leader. If even the leader has not reached that
-    /// position, fetches a snapshot of all rows instead.
+    /// Fetches the changes since the position `after` from the leader.
+    ///
+    /// If the cluster has lost writes, as in a restore from a snapshot, `after` can be beyond the
+    /// end of the leader's log. The subscriber's data is then invalid, so this function fetches a
+    /// full copy of the subscribed data instead.
     async fn ask_leader(&self, after: Position) -> Result<Rows<Batch>, ClusterError> {
         let (_, caller) = &self.key;
         let batch = self.ask(after, Read::of(caller)).await?;
@@ -521,10 +528,12 @@ async fn follow(
                 return;
             }
         };
-        // Subscribers are told at which position each new batch of changes starts. This batch was
-        // read from `position`, but they are told `quiet_from`, the end of the last batch that had
-        // changes. Nothing changed between the two positions, so both are correct. Many subscribers
-        // are still at `quiet_from`, and would otherwise conclude that they have missed changes.
+        // Each batch is published with the position in the stream of changes at which it starts. A
+        // subscriber that is behind that position concludes that it has missed changes.
+        //
+        // Subscribers are not woken for empty batches, so many are still at `quiet_from`, the end
+        // of the last batch that had changes. Nothing has changed since then, so publish
+        // `quiet_from` as the start of this batch.
         let from = latest.borrow().quiet_from;
         // `is_rewind` is true if the cluster may have lost writes that subscribers have already
         // received, as in a restore. The batch then holds a full snapshot of the data. So it never
@@ -532,8 +541,9 @@ async fn follow(
         let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = !batch.is_empty();
-        // If the batch has no changes, only record how far the change stream has been read
-        // (`quiet_until`), and do not wake the subscribers.
+        // Publish the batch, and wake the subscribers only if it has changes. Even after an empty
+        // batch, record in `quiet_until` how far the stream of changes has been read, so that
+        // subscribers can move their resume points forward.
         latest.send_if_modified(|latest| {
             latest.rewind_count += u64::from(is_rewind);
             latest.quiet_until = position;

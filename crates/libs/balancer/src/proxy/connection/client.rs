@@ -34,7 +34,9 @@ pub struct Client {
     pub forwarded: LastForwarded,
     /// The upstream connections that this client has authenticated with NTLM or Negotiate.
     pub logins: Rc<Logins>,
-    /// The upstream connections that only this client may use, such as those with a PROXY header.
+    /// The upstream connections that began by telling the backend this client's address, as a PROXY
+    /// protocol header does. No other client may use them, because the backend would attribute its
+    /// requests to this client.
     pub private_upstreams: PrivateUpstreams,
     /// The limits that were in effect when the connection was accepted.
     pub limits: Limits,
@@ -48,7 +50,8 @@ pub struct Client {
     pub(super) is_ending: Cell<bool>,
     /// When the last request finished, or the last part of a request body arrived.
     pub(super) last_at: Rc<Cell<Instant>>,
-    /// Asks the connection to close if it is idle, because other clients are waiting.
+    /// Asks this connection to close if it is idle. The proxy does that when it has reached
+    /// `max_connections`, to make room for new clients.
     eviction: Notify,
     /// Tells the connection to close immediately.
     pub(super) cut: Notify,
@@ -77,8 +80,9 @@ impl Clients {
         self.by_number.borrow_mut().remove(&number);
     }
 
-    /// Closes the idle upstream connections whose instances are gone, in each client's private
-    /// connection pools.
+    /// Closes idle upstream connections to service instances that no longer exist. This covers only
+    /// the upstream connections that are reserved for one client, because they began with a header
+    /// that names the client's address (the PROXY protocol).
     pub fn close_unused(&self) {
         for client in self.by_number.borrow().values() {
             client.private_upstreams.close_unused();

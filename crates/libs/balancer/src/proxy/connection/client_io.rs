@@ -132,10 +132,13 @@ impl ClientIo {
                 .half_close_timer
                 .get_or_insert_with(|| Box::pin(sleep(wait)));
             ready!(timer.as_mut().poll(context));
-            // The half-close timer has expired. The first time, tell the instance that the client
-            // has half-closed. The second time, stop waiting for the response. An expiry does not
-            // count while a write to the client is blocked, because then the client is slow, not
-            // the instance.
+            // The client has closed its sending side, and the service instance has sent nothing for
+            // the time `wait`. The first time that happens, pass the half-close on to the instance.
+            // This is not done earlier, because many servers drop a request when they see a
+            // half-close. The second time, stop waiting for the response.
+            //
+            // The silence does not count while a write to the client is blocked, because then the
+            // client is slow, and not the instance.
             if !self.link.is_writing.load(Relaxed) {
                 let is_second_expiry = self.link.has_half_closed.swap(true, Relaxed);
                 if is_second_expiry {
@@ -186,8 +189,9 @@ impl ClientIo {
             let mut read = ReadBuf::new(&mut buffer);
             match ready!(Pin::new(&mut self.stream).poll_read(context, &mut read)) {
                 Ok(()) if !read.filled().is_empty() => {
-                    // `encode` also tracks where the request ends, which is how this loop knows
-                    // when to stop. Its output is not needed.
+                    // This loop discards the remainder of a rejected request. The parser
+                    // `self.requests` must still see the bytes, so that it can tell the loop where
+                    // the request ends. The output of `encode` is not needed.
                     self.requests.encode(read.filled());
                     silence
                         .as_mut()
@@ -225,7 +229,8 @@ impl AsyncRead for ClientIo {
                 return this.poll_half_close(context).map(Ok);
             }
             let Some(encoded) = this.requests.encode(new_bytes) else {
-                // The new bytes need no encoding, and are already in hyper's buffer.
+                // The bytes that were just read from the client contain no URL that needs
+                // percent-encoding. They are already in hyper's `buffer`, and can stay as they are.
                 return Poll::Ready(Ok(()));
             };
             // A URL in the new bytes needed percent-encoding. Remove the raw bytes from hyper's
@@ -297,16 +302,17 @@ impl AsyncWrite for ClientIo {
         }
         if this.has_shut_down {
             this.link.is_writing.store(false, Relaxed);
-            // `needs_reset` makes the socket close with a TCP reset, so that the client notices a
-            // truncated response. hyper calls `poll_shutdown` only if there was no error, so the
-            // flag can normally be cleared. Keep it if a response is still in progress, which
-            // happens when the client has closed its side early.
+            // `needs_reset` is set for a response whose end is marked only by closing the
+            // connection. It makes the socket close with a TCP reset, so that the client does not
+            // take a truncated response for a complete one. If no response is in progress any more,
+            // the client has got all of it, so clear the flag.
             if !this.link.is_busy() {
                 this.link.needs_reset.store(false, Relaxed);
             }
         }
-        // Drain the request even while the shutdown is pending, because many clients read only
-        // after they have sent everything.
+        // If the client is still sending its request, read and discard the remainder. Do not wait
+        // for the socket's shutdown to finish first. The shutdown may be waiting for the client to
+        // read the response, and many clients read only after they have sent their whole request.
         if this.requests.is_inside() {
             ready!(this.poll_drain(context));
         }

@@ -34,7 +34,9 @@ use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{Deadline, RequestBody, Source};
 use crate::rounds;
 
-/// The body of a response, together with the state that must live until the body is complete.
+/// The body of a response to an HTTP/1 client. It also holds the values that must not be dropped
+/// while the body is being sent, such as the guard that keeps the client's connection from counting
+/// as idle.
 struct ClientBody {
     body: ResponseBody,
     request: OpenRequest,
@@ -77,9 +79,10 @@ pub async fn serve(
     }
     let connection = server.serve_connection(stream, service).with_upgrades();
     let shut_down = UpgradeableConnection::graceful_shutdown;
-    // A connection near the end of its allowed lifetime ("retired") is not closed while it is idle,
-    // because the client might just be sending a request that it cannot retry. Instead, `answer`
-    // adds `Connection: close` to the next response.
+    // `until_end` takes a future that tells it to close a connection that has become too old, as
+    // when its certificate is about to expire. Pass one that never completes. Closing an idle
+    // HTTP/1 connection is risky, because the client might just be sending a request that it cannot
+    // retry. Instead, `answer` adds `Connection: close` to the next response.
     let never_retired = pending();
     until_end(
         connection,

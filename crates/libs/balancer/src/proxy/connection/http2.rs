@@ -114,13 +114,12 @@ pub async fn serve(
     .await?)
 }
 
-/// While a connection is shutting down, the proxy gives the client time to read the remaining data.
-/// This function estimates how long ago the client last read any of it. It returns `None`, meaning
-/// "do not wait", if all data has reached the client's kernel and the proxy is at its connection
-/// limit.
+/// Estimates how long the client of a closing connection has gone without reading. The proxy keeps
+/// the connection open for a client that may still be reading a response, and gives up when this
+/// time grows too long. `None` means that the proxy should not wait at all.
 ///
-/// `since_shutdown` is the time since the shutdown began. While some data has not reached the
-/// client's kernel, each call stores `since_shutdown` in `last_undelivered_at`.
+/// `since_shutdown` is the time since the connection began to shut down. In `last_undelivered_at`,
+/// this function remembers between calls when it last saw data that had not reached the client yet.
 fn reading_pause(
     client: &Client,
     since_shutdown: Duration,
@@ -131,16 +130,15 @@ fn reading_pause(
         last_undelivered_at.set(since_shutdown);
         return Some(pause);
     }
-    // All data has reached the client's kernel. The proxy would normally keep the connection open
-    // until the client has read that data. But many clients never read from an idle connection, so
-    // the wait can be long. Skip it if the proxy has reached `max_connections`.
+    // All data has reached the client's kernel, but the client program may not have read it yet.
+    // The proxy would normally keep the connection open for a while, to give the program time. It
+    // does not if it has reached `max_connections`, because new clients need the room.
     if client.pause_limit.limiter.is_full() {
         return None;
     }
-    // Return the time since data was last seen on its way to the client. The proxy cannot observe
-    // the client reading from its own socket buffer, so it assumes that the client has read nothing
-    // since then. This does not delay a client that does read. That client acknowledges the ping
-    // that ends a graceful HTTP/2 shutdown, and the connection closes at once.
+    // The proxy cannot see whether the client program reads the data that has reached its kernel.
+    // So assume that it has read nothing since the last data was delivered, and return the time
+    // since then. The caller closes the connection when that time grows too long.
     Some(since_shutdown - last_undelivered_at.get())
 }
 
@@ -237,7 +235,8 @@ async fn serve_stream(
         return;
     }
 
-    // Send the body, unless its deadline passes or the client's access is withdrawn first.
+    // Send the response's body. Stop early if the request's deadline passes, or if the code that
+    // routed the request reports that the client has lost its permission.
     let overdue = async {
         let Some(deadline) = &deadline else {
             return pending().await;

@@ -28,7 +28,9 @@ pub struct Interim<'a> {
     is_understood: bool,
     /// True while the client waits for `100 Continue` before it sends the request's body.
     awaits_continue: Cell<bool>,
-    /// The number of interim responses that have been sent. Only those over HTTP/2 are counted.
+    /// The number of interim (1xx) responses that have been sent to an HTTP/2 client. Further ones
+    /// are dropped at `INTERIM_RESPONSES_MAX`, because a backend could send them endlessly. For
+    /// HTTP/1, the connection limits their total size instead.
     sent_count: Cell<u32>,
 }
 

@@ -162,7 +162,8 @@ enum Ending {
     Stopped,
 }
 
-/// Waits until the proxy has a reason to close the connection, other than `Ending::Retired`.
+/// Waits until the proxy should close a client's connection, and returns the reason: the connection
+/// must be cut off at once, it has been idle for too long, or the proxy is stopping.
 async fn ending(worker: Rc<Worker>, client: Rc<Client>) -> Ending {
     let stop = &worker.shared.stop;
     tokio::select! {

@@ -165,7 +165,9 @@ fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     }
     complete_forwarded_for(&mut forwarded_for, &chain);
 
-    // A consistent `Forwarded` header may say more about the original client than `chain` does.
+    // Find out which scheme and host the original client used. `forwarded_hops` lists the proxy
+    // hops from the received `Forwarded` header, which can name both. Use that list if the header
+    // was kept. Otherwise use `chain`, the list from which the header was rebuilt.
     let most_detailed = if keeps_forwarded && !forwarded_hops.is_empty() {
         forwarded_hops
     } else {
@@ -373,8 +375,10 @@ pub fn is_spelling_of(name: &str, known: &str) -> bool {
 }
 
 /// Returns the address of the original client: the last one in `X-Forwarded-For` that is not a
-/// trusted proxy. [`HashKey::Client`](crate::settings::HashKey::Client) hashes this address. Call
-/// `add_client` on the headers first.
+/// trusted proxy. [`HashKey::Client`](crate::settings::HashKey::Client) hashes this address.
+///
+/// Call `add_client` on the headers first. It fills in `X-Forwarded-For` if a trusted proxy has
+/// sent only `Forwarded`, which this function does not read.
 pub fn origin(headers: &HeaderMap, address: IpAddr, is_trusted: impl Fn(IpAddr) -> bool) -> IpAddr {
     if !is_trusted(address) {
         return address;
@@ -394,8 +398,10 @@ pub fn origin(headers: &HeaderMap, address: IpAddr, is_trusted: impl Fn(IpAddr) 
     client
 }
 
-/// The values of a header in one list, with `?` for each byte that is not ASCII. A value with such
-/// a byte still counts, because a trusted proxy may have appended the client's address to it.
+/// Joins all values of the header `name` into one comma-separated list.
+///
+/// A byte that is not ASCII is replaced with `?`. Skipping the whole value instead could lose the
+/// client's address, which a trusted proxy may have appended to that value.
 fn joined(headers: &HeaderMap, name: &HeaderName) -> String {
     let mut list = String::new();
     for (position, value) in headers.get_all(name).iter().enumerate() {

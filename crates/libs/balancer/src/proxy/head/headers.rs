@@ -295,8 +295,8 @@ pub fn prepare_response(headers: &mut HeaderMap) {
     remove_connection_headers(headers);
 }
 
-/// Keeps only the first `Content-Length`. A response may repeat the same length, in several headers
-/// or as a list, which hyper accepts too.
+/// Reduces `Content-Length` to a single value. A backend may repeat the same length, in several
+/// headers or as a comma-separated list, but a client may reject a response that does so.
 fn keep_one_content_length(headers: &mut HeaderMap) {
     let mut values = headers.get_all(CONTENT_LENGTH).iter();
     let Some(first_value) = values.next() else {
@@ -325,7 +325,9 @@ pub fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
         let lists = values.iter().filter_map(|value| value.to_str().ok());
         for name in lists.flat_map(|list| list.split(',')).map(str::trim) {
             lists_upgrade |= name.eq_ignore_ascii_case("upgrade");
-            // A client must not be able to remove `Host`, which the balancer has set or validated.
+            // Remove each header that `Connection` lists, except for `Host`. Otherwise, a client
+            // could send `Connection: host` to strip the `Host` that the balancer has set or
+            // validated.
             if let Ok(name) = name.parse::<HeaderName>()
                 && name != HOST
             {

@@ -55,7 +55,9 @@ pub fn compare_response(bytes: &[u8]) {
             let common = body.data.len().min(their_body.data.len());
             let is_chunked = has(b"chunked");
             let are_both_complete = body.is_complete && their_body.is_complete;
-            // The two parsers accept different whitespace and line endings around chunks.
+            // Our parser and hyper accept different whitespace and line endings in a chunked body,
+            // so one of them may fail earlier than the other. In that case, compare only the part
+            // of the body that both have read.
             if is_chunked && !are_both_complete {
                 assert_eq!(body.data.get(..common), their_body.data.get(..common));
             } else {
@@ -84,7 +86,9 @@ pub fn compare_requests(bytes: &[u8]) {
     for reader in [request_lines::Reader::Proxy, request_lines::Reader::Api] {
         let mut lines = RequestLines::new(reader);
         let mut encoded_bytes = Vec::new();
-        // The size of the pieces depends on the input, so that many split points are tried.
+        // Feed the input to the encoder in pieces, as if it arrived over a network. Derive the size
+        // of the pieces from the input's length, so that different test inputs are split at
+        // different places.
         let piece_bytes = 1 + bytes.len() % 50;
         for part in bytes.chunks(piece_bytes) {
             encoded_bytes.extend(lines.encode(part).unwrap_or_else(|| part.to_vec()));
@@ -106,8 +110,9 @@ fn contains_ignore_case(bytes: &[u8], text: &[u8]) -> bool {
         .any(|part| part.eq_ignore_ascii_case(text))
 }
 
-/// Returns the headers in a comparable form. `Content-Length` is left out because the bodies are
-/// compared anyway, and whitespace is removed because folded lines may be joined differently.
+/// Normalizes headers, so that those from our parser can be compared with those from hyper.
+/// `Content-Length` is left out, because the bodies are compared anyway. Whitespace is removed,
+/// because the two parsers may join folded lines differently.
 fn fields(headers: &HeaderMap) -> BTreeSet<(&str, Vec<u8>)> {
     let kept = headers.iter().filter(|(name, _)| **name != CONTENT_LENGTH);
     kept.map(|(name, value)| (name.as_str(), without_whitespace(value.as_bytes())))
@@ -162,9 +167,8 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
         let (head, body) = response.await.ok()?.into_parts();
         Some((head.status, head.headers, content_of(body).await))
     };
-    // Drop `sender`, so that hyper's `connection` future ends after this one response. `join!`
-    // polls `connection` first, so that it has written the request and read the start of the
-    // response by the time `reading` is polled.
+    // Drop `sender`, so that hyper's `connection` future ends after this one response. Then run
+    // `connection`, which does the I/O, together with `reading`, which collects the response.
     drop(sender);
     let (_, message) = tokio::join!(biased; connection, reading);
     message
@@ -185,7 +189,8 @@ async fn bodies_of_requests(bytes: &[u8]) -> Vec<Vec<u8>> {
         .half_close(true)
         .header_read_timeout(None)
         .max_headers(2 * bytes.len());
-    // An invalid request ends the connection, and the bodies read until then are the result.
+    // hyper returns an error at the first invalid request. Ignore the error, and return the bodies
+    // of the requests before that one.
     let _ = builder
         .serve_connection(TokioIo::new(join(bytes, sink())), service)
         .await;

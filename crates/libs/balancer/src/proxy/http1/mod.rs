@@ -41,7 +41,8 @@ use crate::limits::Limits;
 
 pub struct Http1 {
     pub address: String,
-    /// Reports the state of the underlying socket.
+    /// A handle to the underlying socket that does not read or write. The proxy uses it, for
+    /// example, to ask whether the connection has become too old for new requests.
     probe: Probe,
     reader: Reader<ReadHalf<InstanceStream>>,
     /// The sending half of the connection to the backend. A new request can be sent only while this
@@ -50,7 +51,9 @@ pub struct Http1 {
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
-    /// The connection of the client that sent the last request, if that client uses HTTP/1.
+    /// The connection of the client whose request was last sent to the backend. If that client
+    /// closes its sending side, the proxy does the same towards the backend. `None` for an HTTP/2
+    /// client, which resets its stream instead.
     client: Option<Arc<Http1Link>>,
 }
 

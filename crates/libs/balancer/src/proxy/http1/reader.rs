@@ -29,7 +29,8 @@ pub struct Reader<S> {
     stream: S,
     /// The bytes that have been received, but not parsed yet.
     unread: Bytes,
-    /// The buffer for the next read. While that read is pending, it also holds the unread bytes.
+    /// The buffer that the next read from `stream` fills. Before a read, the bytes that could not
+    /// be parsed yet are moved here from `unread`, so that the new bytes are appended to them.
     buffer: BytesMut,
     /// The size of the next read, which adapts to how much the recent reads have returned.
     next_read_bytes: usize,
@@ -69,8 +70,9 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     /// anyway.
     fn is_silent(&mut self) -> bool {
         let stream = &mut self.stream;
-        // Without `unconstrained`, tokio returns `Pending` once the task has used up its scheduling
-        // budget. This function would then return true even if data were waiting.
+        // Try to read one byte, to find out whether the backend has sent anything. Without
+        // `unconstrained`, tokio returns `Pending` once the task has used up its scheduling budget.
+        // The connection would then look silent even though data is waiting.
         let read = unconstrained(poll_fn(|context| {
             Pin::new(&mut *stream).poll_read(context, &mut ReadBuf::new(&mut [0]))
         }));

@@ -102,8 +102,12 @@ impl Writer {
             }
             let mut poll_frame =
                 |context: &mut Context<'_>| Pin::new(&mut *body).poll_frame(context);
-            // Flush the buffer only if no frame has arrived yet. The outer `Poll::Ready` makes this
-            // `await` return at once, with the result of a single poll of the body.
+            // Get the next frame of the request's body. If one is ready, add it to the write buffer
+            // without flushing, so that several frames go out in one write. If none is ready, flush
+            // the buffer before waiting, so that the backend gets the data so far.
+            //
+            // The outer `Poll::Ready` makes this `await` return at once, with the result of a
+            // single poll.
             let frame = match poll_fn(|context| Poll::Ready(poll_frame(context))).await {
                 Poll::Ready(frame) => frame,
                 Poll::Pending => {

@@ -22,7 +22,9 @@ use tokio::sync::Notify;
 /// The connection preface, which every HTTP/2 client sends first.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A connection whose reader gets a limited number of frames before other tasks run.
+/// Wraps a socket, and limits how many HTTP/2 frames h2 can read from it before the task yields.
+/// Otherwise, h2 would read and store all frames that have arrived before any stream could consume
+/// them.
 pub struct PacedFrames<S> {
     stream: S,
     /// The bytes that have arrived from `stream`, and have not been passed to h2 yet.
@@ -66,8 +68,9 @@ impl Peer {
         self.is_blocked.load(Relaxed)
     }
 
-    /// Waits until the socket accepts data again. Senders must wait here because h2 limits the
-    /// bytes that it buffers, but not the number of frames.
+    /// Waits until the socket accepts data again. Call this before handing a frame to h2. h2 limits
+    /// how many payload bytes it queues, but each queued frame takes extra memory. So tiny frames
+    /// for a blocked socket could use far more memory than that limit.
     pub(in crate::proxy) async fn writable(&self) {
         while self.is_blocked() {
             self.unblocked.notified().await;
@@ -111,7 +114,9 @@ impl<S> PacedFrames<S> {
     /// Wraps a connection from a client. `prefix` contains the bytes that have already been read.
     pub fn of_client(stream: S, prefix: &[u8]) -> PacedFrames<S> {
         let unread = prefix.into();
-        // The preface is not a frame, so it is passed on like the payload of one.
+        // A client sends the HTTP/2 connection preface before its first frame. Treat the preface as
+        // the remaining payload of a frame, so that it goes to h2 unchanged and is not parsed as a
+        // frame header.
         let payload_bytes = PREFACE.len();
         PacedFrames {
             unread,
@@ -161,7 +166,9 @@ impl<S> PacedFrames<S> {
                 // A DATA frame of length 0, without flags. It has no effect, but h2 closes the
                 // connection if it sees too many. So change its type to one that h2 skips.
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
-                // SETTINGS frames are read only if they are shorter than 256 bytes.
+                // Look in a SETTINGS frame for the peer's limit on the size of headers. The whole
+                // payload must be buffered for that, so only frames under 256 bytes are inspected,
+                // which is ample for real settings. A longer frame goes to h2 without inspection.
                 [0, 0, _, SETTINGS, ..] => match after_header.get(..length) {
                     Some(payload) => self.peer.take_settings(payload),
                     None => return,
@@ -259,7 +266,8 @@ const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
 /// The id of the setting that limits the size of headers.
 const MAX_HEADER_LIST_SIZE: u8 = 6;
-/// An unassigned frame type. h2 skips frames of this type.
+/// A frame type that HTTP/2 does not define, and that h2 therefore skips. Incoming empty DATA
+/// frames are changed to this type, because h2 closes a connection that has too many of them.
 const IGNORED: u8 = 0xee;
 const FRAMES_PER_TURN: usize = 256;
 /// The size of a read, which matches one TLS record and the default maximum size of a frame.

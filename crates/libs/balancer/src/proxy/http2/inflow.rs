@@ -27,7 +27,9 @@ pub struct Inflow {
     arrived: Rc<RefCell<Arrived>>,
     /// The unread part of the announced `Content-Length`, or `None` without that header.
     bytes_left: Option<u64>,
-    /// The task that takes frames out of h2. There is none if the whole body arrived with the head.
+    /// The background task that moves the body's DATA frames from h2 into `arrived` as soon as they
+    /// come in. They are merged there, so that many small frames take no more memory than their
+    /// data. `None` if the whole body arrived together with the headers.
     _collector: Option<AbortOnDropHandle<()>>,
 }
 

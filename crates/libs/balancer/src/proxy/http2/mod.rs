@@ -27,8 +27,9 @@ macro_rules! with_limits {
             .initial_connection_window_size(streams * window)
             .max_send_buffer_size(SEND_BYTES_MAX)
             .max_header_list_size(($limits.max_header_bytes * 4).max(HEADER_BLOCK_BYTES_MIN))
-            // h2's limit on buffered DATA frames is unnecessary, because `PacedFrames` passes on
-            // only a few at a time, and `Inflow` takes them out of h2 immediately.
+            // Turn off h2's limit on the number of buffered DATA frames, because they cannot pile
+            // up. Our socket wrapper (`PacedFrames`) lets h2 read only a limited number at a time,
+            // and our body reader (`Inflow`) removes them from h2's buffer immediately.
             .data_frame_budget(usize::MAX)
             // Clients may cancel many calls at once, while data for those is still in flight.
             .max_pending_accept_reset_streams(RESETS_MAX)

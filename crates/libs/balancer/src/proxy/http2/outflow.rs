@@ -17,8 +17,11 @@ use super::{Peer, list_bytes};
 use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::instance::errors::BoxError;
 
-/// Sends a whole body. Whenever flow control blocks the stream, the future from `on_pause` runs. If
-/// that future completes, the stream is reset.
+/// Sends a whole body on an HTTP/2 stream.
+///
+/// `on_pause` lets the caller limit how long the receiver may stall. Whenever flow control blocks
+/// the stream, this function calls `on_pause` to get a future, such as a timer. If that future
+/// completes before the stream is unblocked, the stream is reset.
 pub async fn send_body<B, F>(
     stream: &mut SendStream<Bytes>,
     peer: &Peer,

@@ -53,7 +53,8 @@ struct Connection {
     sender: RefCell<SendRequest<Bytes>>,
     limits: Limits,
     peer: Arc<Peer>,
-    /// Reports the state of the socket, such as whether its lifetime is nearly over ("retired").
+    /// Tells the pool when this connection should get no new requests, for example because a TLS
+    /// certificate that it was opened with is about to expire.
     probe: Probe,
     /// The task that reads and writes the connection's frames.
     task: JoinHandle<()>,
@@ -66,8 +67,8 @@ struct Connection {
 #[derive(Clone)]
 pub struct Http2(Rc<Slot>);
 
-/// Holds exactly one reference to a connection for each reserved stream, so that the connection's
-/// reference count gives the number of its streams.
+/// Stands for one request's stream on an HTTP/2 connection. Each `Slot` holds one reference to the
+/// connection, so the pool can tell from the reference count how many streams are in use.
 struct Slot(Rc<Connection>);
 
 /// The body of an instance's response.
@@ -123,8 +124,9 @@ impl Pool {
             let Some(result) = opened else {
                 return Err(closed());
             };
-            // `result` is an error if connecting has failed. The `Weak` in it is dead if the new
-            // connection has already left the pool.
+            // Fail if connecting has failed, or if the new connection has closed again already. The
+            // pool drops closed connections, so the `Weak` in a successful `result` may be
+            // impossible to upgrade.
             let is_open = result?
                 .upgrade()
                 .is_some_and(|connection| connection.is_open());
@@ -406,6 +408,7 @@ fn send_error(error: h2::Error, peer: &Peer) -> SendError {
     }
 }
 
-/// An upload counts as stalled after waiting this long for the flow-control window. Shorter waits
-/// are normal in any large upload.
+/// If a backend's flow control blocks the upload of a request body for this long, the HTTP/2
+/// connection gets no new requests until the upload resumes. In many servers, one unread upload
+/// blocks the whole connection. Shorter waits are normal in any large upload.
 const PAUSE_MIN: Duration = Duration::from_millis(50);

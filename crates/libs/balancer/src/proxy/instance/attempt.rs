@@ -91,8 +91,9 @@ impl Attempt<'_> {
                     // is faster than alternating between reads and writes.
                     rounds::before_write().await;
                 } else {
-                    // This request cannot be retried, so yield first, which lets the runtime notice
-                    // if the instance has just closed the idle connection.
+                    // The connection comes from the pool, and the backend may have just closed it.
+                    // The request is not idempotent, so it could not be retried after it was sent.
+                    // Yield before sending it, so that the runtime can notice a closed connection.
                     yield_now().await;
                 }
             }

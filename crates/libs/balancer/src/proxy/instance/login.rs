@@ -20,14 +20,18 @@ use crate::target::Target;
 #[derive(Default)]
 pub struct Logins(RefCell<Vec<Login>>);
 
-/// An authenticated connection to an instance of `service`.
+/// A connection to an instance of `service`, on which one client has logged in with NTLM or
+/// Negotiate. These schemes authenticate the whole connection, so the client's later requests must
+/// use it too.
 struct Login {
     service: Arc<Service>,
     connection: Box<Http1>,
 }
 
 impl Logins {
-    /// Stores a connection for this client's next request. At the limit, the oldest one is dropped.
+    /// Stores a backend connection on which this client has logged in with NTLM or Negotiate, so
+    /// that its next request can use the same login. If `LOGINS_MAX` connections are stored
+    /// already, the oldest one is dropped.
     pub fn keep(&self, service: Arc<Service>, connection: Box<Http1>) {
         let mut logins = self.0.borrow_mut();
         if logins.len() == LOGINS_MAX {
@@ -69,7 +73,9 @@ impl Logins {
     }
 }
 
-/// Returns true if a request carries credentials that may authenticate its whole connection.
+/// Returns true if a request carries credentials for a scheme such as NTLM or Negotiate. These
+/// schemes authenticate the whole connection to the backend, so no other client may reuse that
+/// connection.
 pub fn has_credentials(headers: &HeaderMap) -> bool {
     let is_credential = |name| name == AUTHORIZATION || name == PROXY_AUTHORIZATION;
     let values = headers.iter().filter(|(name, _)| is_credential(*name));

@@ -410,8 +410,11 @@ fn record_outcome(
     }
 }
 
-/// Returns true if a response shows that the application supports the request's HTTP version. An
-/// error response does not show that, because it may come from a sidecar.
+/// Returns true if a response reports success, both in its HTTP status and in any gRPC status.
+///
+/// The balancer takes such a response as proof that the backend supports the request's HTTP
+/// version. An error response is no proof, because it may come from a sidecar proxy in front of the
+/// backend.
 fn is_success(answer: &Response<InstanceBody>) -> bool {
     answer.status().as_u16() < 400
         && answer

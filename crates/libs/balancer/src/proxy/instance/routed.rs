@@ -82,9 +82,10 @@ impl RoutedUpstreams {
                 // connections. All backends in the group have the same settings, so `backend` can
                 // supply them.
                 //
-                // The dialer gets this client's addresses, but only uses them for a preamble, such
-                // as a PROXY protocol header. Backends with a preamble have separate pools for each
-                // client, so other clients never connect with these addresses.
+                // `private.addresses` identifies the client of the current request. The dialer uses
+                // it only if the backend wants a PROXY protocol header or the like. In that case,
+                // the new pools belong to this client alone, so no other client's request is sent
+                // under its address.
                 let upstreams = Rc::new(Upstreams::new(backend.dialer(private.addresses)));
                 let rules = backend.rules.clone();
                 FamilyPools {

@@ -10,7 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::Exchange;
 use crate::proxy::tls::InstanceStream;
 
-/// A connection to an instance (an upstream server) that reports the result of its first read.
+/// Wraps a connection to an upstream server, and tells `exchange` whether the first read succeeds.
+/// With TLS, only that read shows whether the server has really accepted the connection.
 pub struct WatchedInstance<'a> {
     pub stream: InstanceStream,
     /// The observer that must be told whether the upstream server has accepted the connection. A

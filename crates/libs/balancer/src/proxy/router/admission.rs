@@ -33,8 +33,10 @@ pub trait Acceptor: Send + Sync {
     /// Returns the TLS configuration for a server name, or `None` if that name is not served.
     fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>>;
 
-    /// Optionally returns a future that the TLS handshake for a server name must wait for. If the
-    /// future yields false, the connection is closed.
+    /// Lets the implementation run an asynchronous check before the proxy completes a TLS handshake
+    /// for this server name. For example, it can test whether the application behind the proxy is
+    /// up. If the returned future yields false, the connection is closed. `None` means that there
+    /// is no check.
     fn precondition(&self, _server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
         None
     }

@@ -31,9 +31,10 @@ pub struct Backend {
     membership: Membership,
     /// A handle for updating this backend's list of service instances.
     ///
-    /// Do not use it if the backend was created with `Backend::member`, and call `Backend::replace`
-    /// instead. Such a backend shares a connection pool with other backends. Only `replace` records
-    /// which instance addresses are in use, so that the pool keeps the right connections open.
+    /// Do not use it for a backend that shares its connection pool with other backends, as one from
+    /// `Backend::member` does. Call `Backend::replace` instead, which also tells the shared pool
+    /// which addresses are in use. Otherwise, the pool would close idle connections that are still
+    /// useful.
     pub instances: Instances,
     pub is_http2: bool,
     /// True to send the instance's own host name as `Host`, if it has one.
@@ -43,7 +44,9 @@ pub struct Backend {
     /// Produces the bytes that start each connection to an instance, such as a PROXY protocol
     /// header. Such a connection serves only the client for which it was opened.
     pub preamble: Option<fn(Addresses) -> Vec<u8>>,
-    /// Overrides `instance_server_name`, for a TLS server name that can change.
+    /// A function that supplies the server name for each TLS handshake with an instance, in place
+    /// of the fixed setting `instance_server_name`. The service mesh needs this, because its names
+    /// contain the trust domain, which may not be known yet when the backend is created.
     pub server_name: Option<ServerNameSource>,
     /// Limits how long each TLS connection to an instance is used.
     pub lifetimes: Option<LifetimeSource>,
@@ -202,9 +205,12 @@ impl Family {
         Ok((family, needed_services))
     }
 
-    /// Copies the known service instances from `earlier`, the group of backends that `self`
-    /// replaces. They are used until the catalog has been read again. Only services that are chosen
-    /// by a request's host name (`service = "*"`) are copied.
+    /// Call this after a configuration reload, with `earlier`, the group of backends that `self`
+    /// replaces. It copies the service instances that `earlier` has looked up in the catalog, so
+    /// that requests can be served until the catalog has been read again.
+    ///
+    /// Instances that were supplied through `Backend::replace` are not copied, so the caller must
+    /// supply those again.
     pub fn inherit(&self, earlier: &Family) {
         self.rules.inherit(&earlier.rules);
     }

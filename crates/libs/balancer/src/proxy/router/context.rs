@@ -35,7 +35,9 @@ pub(in crate::proxy) struct RequestContext<'a> {
 }
 
 impl RequestContext<'_> {
-    /// Returns the part of this context that a handler may use.
+    /// Returns the `Dispatch` for this request, which the proxy passes to the routing code (a
+    /// `Handler`). Through it, that code can observe the request, edit its trailers, and send
+    /// additional requests.
     pub fn dispatch(&self) -> Dispatch<'_> {
         Dispatch {
             exchange: self.exchange,
@@ -44,7 +46,9 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Sends a request of the proxy's own to `backend`, as `Dispatch::call` describes.
+    /// Sends an additional request without a body to `backend`, on behalf of the code that is
+    /// routing a client's request. An example is a call to an authentication service. If the
+    /// response's body exceeds `body_bytes_max`, the response is returned with an empty body.
     async fn call(
         &self,
         backend: &Backend,

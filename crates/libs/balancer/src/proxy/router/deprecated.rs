@@ -31,8 +31,10 @@ pub trait Router: Send + Sync {
     /// Returns the TLS configuration for a server name, or `None` if that name is not served.
     fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>>;
 
-    /// Optionally returns a future that the TLS handshake for a server name must wait for. If the
-    /// future yields false, the connection is closed.
+    /// Lets the implementation run an asynchronous check before the proxy completes a TLS handshake
+    /// for this server name. For example, it can test whether the application behind the proxy is
+    /// up. If the returned future yields false, the connection is closed. `None` means that there
+    /// is no check.
     fn precondition(&self, _server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
         None
     }
@@ -56,8 +58,9 @@ pub trait Router: Send + Sync {
 pub trait Session {
     fn is_http(&self) -> bool;
 
-    /// Returns true if the proxy should add `X-Forwarded-For` and related headers to requests. They
-    /// replace the client's own, unless the client is a trusted proxy.
+    /// Returns true if the proxy should report the client's address in `X-Forwarded-For` and
+    /// related headers. If the client has sent such headers itself, the proxy replaces them. If the
+    /// client is a trusted proxy, the proxy appends to them instead.
     fn names_client(&self) -> bool;
 
     /// Chooses the backend for a request, or for the whole connection if `request` is `None`.
@@ -74,8 +77,9 @@ pub trait Session {
     /// Returns a future that completes when the connection must be closed.
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 
-    /// Optionally returns a `Director`, which the proxy then asks to route each HTTP request
-    /// instead of calling this trait's `route` method. The proxy calls this once for each HTTP
+    /// Returns a `Director`, if this session needs more control over HTTP requests than `route`
+    /// offers, such as waiting for an authentication service. The proxy then lets the `Director`
+    /// route each request, and does not call `route`. This method is called once for each HTTP
     /// connection.
     fn director(self: Rc<Self>) -> Option<Rc<dyn Director>> {
         None
@@ -197,7 +201,9 @@ impl Acceptor for RouterAdapter {
     }
 }
 
-/// Wraps a session in the adapter that fits its protocol.
+/// Converts an implementation of the deprecated `Session` trait into the handler that the proxy
+/// uses to route a connection. The result is an HTTP handler or a TCP handler, depending on
+/// `session.is_http()`.
 pub(super) fn handler_of(session: Rc<dyn Session>) -> ConnectionHandler {
     if !session.is_http() {
         return ConnectionHandler::Tcp(Rc::new(SessionAdapter(session)));

@@ -42,7 +42,8 @@ pub trait Exchange {
     fn note_sent(&self, _bytes: usize) {}
 
     /// Called for a forwarded TCP connection, once it is known whether the service instance has
-    /// accepted it. The proxy has already called this trait's `answer` method by then.
+    /// accepted it. A successful connect does not show that, because an instance can still reject
+    /// the client after the TLS handshake.
     ///
     /// The connection counts as accepted if the instance sends data or closes it in an orderly way.
     /// It counts as rejected if the instance resets it, sends a TLS alert, or closes a TLS

@@ -23,7 +23,8 @@ use crate::proxy::reply::Reply;
 use crate::proxy::services::Service;
 use crate::proxy::upload::RequestBody;
 
-/// Decides about each HTTP request of one client connection.
+/// Routes the HTTP requests of one client connection. For each request, it decides whether the
+/// proxy forwards it to a backend, responds to it directly, or refuses it.
 pub trait Handler {
     /// Returns the kind of proxy to act as on this connection.
     fn mode(&self) -> ProxyMode {
@@ -108,7 +109,9 @@ pub enum MaybePending<'a> {
     Pending(Pin<Box<dyn Future<Output = Result<Decision, Refusal>> + 'a>>),
 }
 
-/// Where and how a request is forwarded. A TCP connection uses only the backend and `exchange`.
+/// Tells the proxy to which backend it should forward an HTTP request or a TCP connection, and with
+/// which options. The options `key`, `pin`, `body_bytes_max` and `retries` apply only to HTTP
+/// requests.
 pub struct Forward {
     pub(in crate::proxy) destination: Destination,
     /// With the hash policy, requests with the same key go to the same instance.
@@ -127,7 +130,8 @@ pub struct Forward {
 /// The set of instances from which the proxy selects one.
 pub(in crate::proxy) enum Destination {
     Backend(Arc<Backend>),
-    /// A service that the balancer's own settings have selected, rather than a custom handler.
+    /// A service that is named by the balancer's own routing settings. Those settings route the
+    /// requests of connections that have no custom `Handler`.
     Service(Arc<Service>),
 }
 
@@ -169,7 +173,8 @@ impl ClientAddress<'_> {
     }
 }
 
-/// What a handler can do while it decides about one request.
+/// The operations that the proxy offers to a `Handler` while the handler is routing one request.
+/// The handler can observe the request's progress, edit its trailers, and send additional requests.
 #[derive(Clone, Copy)]
 pub struct Dispatch<'a> {
     pub(super) exchange: &'a OnceCell<Rc<dyn Exchange>>,

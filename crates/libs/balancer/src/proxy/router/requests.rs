@@ -71,8 +71,9 @@ pub(in crate::proxy) async fn prepare(
     }
 
     let arrived_as_grpc = is_grpc_call(head);
-    // Clean the head, and add the forwarding headers except inside the mesh. The result is set if
-    // the client asks to switch protocols, for example to WebSocket.
+    // Validate the request's headers, and remove the hop-by-hop ones. Except in `Mesh` mode, also
+    // add headers such as `X-Forwarded-For`. `upgrade` holds `Some` if the client asks to switch
+    // protocols, for example to WebSocket.
     let upgrade = match mode {
         ProxyMode::Mesh => prepare_head(head, None),
         ProxyMode::Reverse | ProxyMode::MeshIngress => {
@@ -97,7 +98,9 @@ pub(in crate::proxy) async fn prepare(
         Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, context)?,
         Destination::Service(service) => NextHop::of_service(listener, service),
     };
-    // In the mesh, a route that changes `Content-Type` does not change the protocol.
+    // A gRPC call must be forwarded over HTTP/2, and is recognized by its `Content-Type`. The
+    // routing code may have rewritten that header. A reverse proxy goes by the rewritten header,
+    // while a service mesh proxy keeps to the protocol that the client chose.
     let is_grpc = match mode {
         ProxyMode::Reverse => is_grpc_call(head),
         ProxyMode::Mesh | ProxyMode::MeshIngress => arrived_as_grpc,
@@ -108,8 +111,9 @@ pub(in crate::proxy) async fn prepare(
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
     // An `Exchange` is an observer that is told how a request progresses, and a request can have
-    // only one. If the routing code has already registered one, `watch` ignores the new one. So
-    // take `route.exchange` from `context`, which holds the one that was registered first.
+    // only one. The routing code can register it early through `watch`, or return it in
+    // `forward.exchange`. If it does both, the early one wins, because a second call of `watch` has
+    // no effect.
     if let Some(exchange) = forward.exchange {
         context.dispatch().watch(exchange);
     }
@@ -169,8 +173,11 @@ impl NextHop {
         }
     }
 
-    /// Looks up a backend's service and pools. Outside the mesh, a backend with `service = "*"`
-    /// selects the service by the host of the request.
+    /// Finds the service that should get a request for `backend`, and the connection pools through
+    /// which to reach that service's instances.
+    ///
+    /// Normally, that is the backend's own service. But if the proxy acts as a reverse proxy and
+    /// the backend is configured with `service = "*"`, the request's host name selects the service.
     pub(super) fn of_backend(
         backend: &Backend,
         head: &mut Parts,

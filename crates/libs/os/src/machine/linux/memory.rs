@@ -65,7 +65,8 @@ fn read_value(text: &str, name: &str) -> u64 {
         .next()
         .and_then(|number| number.parse().ok())
         .unwrap_or(0);
-    // Counts of huge pages have no unit.
+    // Most lines of `/proc/meminfo` give a size in `kB`, which is converted to bytes. Lines such as
+    // `HugePages_Total` give a plain count without a unit, which is returned as it is.
     if words.next() == Some("kB") {
         number.saturating_mul(1024)
     } else {

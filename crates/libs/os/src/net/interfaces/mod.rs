@@ -130,7 +130,8 @@ pub fn read() -> Vec<InterfaceAddress> {
     addresses
 }
 
-/// Lists the addresses by interface index, without marking the interfaces that have default routes.
+/// Lists the addresses of all network interfaces, ordered by interface index. The fields
+/// `has_default_route` and `has_other_default_route` are left false, for the caller to fill in.
 fn list_addresses() -> Vec<InterfaceAddress> {
     let mut interfaces: HashMap<String, Interface> = HashMap::new();
     let mut ip_entries = Vec::new();
@@ -184,11 +185,11 @@ fn format_hardware_address(octets: Option<[u8; 6]>) -> String {
     }
 }
 
-/// The names of the interfaces that have a default route. They are used to set the flags of each
-/// [`Interface`].
+/// The names of the network interfaces that have a default route, from which the machine's default
+/// [`Interface`] is chosen.
 ///
-/// `to_gateway` names the interface whose IPv4 default route leads to a gateway. `other` names an
-/// interface whose default route leads into a tunnel or is for IPv6.
+/// The first choice is `to_gateway`, whose IPv4 default route leads to a gateway. The fallback is
+/// `other`, whose default route leads into a tunnel or is for IPv6.
 #[derive(Debug, PartialEq)]
 struct DefaultRoutes {
     to_gateway: Option<String>,

@@ -31,9 +31,12 @@ fn source_for(wildcard: IpAddr, distant: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// Finds the interfaces with the default routes. They are the ones that own `sources`, the local
-/// addresses from which packets to distant networks are sent. The default route for IPv4 is assumed
-/// to lead to a gateway, unless its interface is a tunnel.
+/// Finds the interfaces that have default routes. They are the ones that own `sources`, the local
+/// addresses from which packets to distant networks are sent.
+///
+/// The machine's default interface is preferably one with an IPv4 route to a gateway
+/// (`to_gateway`). The routing table is not available here, so any IPv4 interface that is not a
+/// tunnel is assumed to have such a route.
 fn from_sources(addresses: &[InterfaceAddress], sources: Sources) -> DefaultRoutes {
     let ipv4 = interface_with(addresses, sources.ipv4);
     let ipv6 = interface_with(addresses, sources.ipv6);

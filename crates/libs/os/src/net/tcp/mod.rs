@@ -103,20 +103,23 @@ impl PeerState {
         }
     }
 
-    /// Returns true if the peer has been silent for `time`, and has ignored data or probes.
+    /// Returns true if the peer has been silent for `time`, although it had something to
+    /// acknowledge: either data, or the TCP probes with which the kernel tests a connection.
     ///
-    /// Silence alone proves nothing, because the system sends probes and retransmissions less and
-    /// less often. A live peer may simply have had nothing to answer.
+    /// Silence alone does not show that the peer is dead. The kernel's probes and retransmissions
+    /// become rarer over time, so a live peer may have received nothing to acknowledge for all of
+    /// `time`.
     pub fn is_dead(&self, time: Duration) -> bool {
         if self.since_heard < time {
             return false;
         }
-        // Unacknowledged data only counts against the peer on two conditions. It was sent after the
-        // peer was last heard from, and an acknowledgement has had time to arrive.
+        // Unacknowledged data suggests that the peer is dead only on two conditions. The data was
+        // sent after the peer was last heard from, and an acknowledgement has had time to arrive.
         let was_sent_after_heard = self.since_sent < self.since_heard;
         let is_overdue = self.since_sent >= ROUND_TRIP_MAX;
         let ignores_data = self.has_unacknowledged && was_sent_after_heard && is_overdue;
-        // The answer to the latest probe may still be on its way.
+        // The kernel sends TCP probes to test whether the peer is still there. One unanswered probe
+        // does not show that the peer is dead, because its answer may still be on the way.
         let ignores_probes = self.unanswered_probes > 1;
         ignores_data || ignores_probes
     }

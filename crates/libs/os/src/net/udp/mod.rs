@@ -207,9 +207,10 @@ fn to_socket_addr(address: &SockaddrStorage) -> Option<SocketAddr> {
 /// Selects the addresses to send datagrams to from those that a name resolved to. The caller should
 /// try each one only if the previous one has failed.
 ///
-/// Usually, only the resolver's first choice is returned. But macOS lists `::1` first for
-/// `localhost`, and many programs listen only on IPv4. A local refusal arrives at once, so in that
-/// case the first IPv4 address follows as a fallback.
+/// Usually, only the resolver's first choice is returned, because noticing that a remote address
+/// does not answer takes a timeout. If the first choice is `::1`, the first IPv4 address is
+/// returned too. macOS lists `::1` first for `localhost`, but many programs listen only on IPv4,
+/// and a closed local port is noticed at once.
 pub fn targets(found: &[SocketAddr]) -> Vec<SocketAddr> {
     let Some(first) = found.first() else {
         return Vec::new();

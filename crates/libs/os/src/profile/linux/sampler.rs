@@ -36,7 +36,8 @@ const NANOS_PER_MICRO: u64 = 1000;
 /// The samples that have not been counted yet. `None` while no profile is running.
 static SAMPLES: Mutex<Option<Vec<Stack>>> = Mutex::new(None);
 
-/// Samples the stacks of this process while it exists.
+/// A CPU profiler that samples the stacks of this process's threads. Sampling runs until this value
+/// is finished or dropped.
 pub struct Sampler {
     sampling: Sampling,
     /// The number of samples of each stack.
@@ -55,7 +56,9 @@ impl Sampler {
         })
     }
 
-    /// Counts the buffered samples, which frees the buffer. Call this several times a second.
+    /// Removes the stack samples from the buffer that the signal handler fills, and adds them to
+    /// the totals in `self.counts`. Call this several times a second, so that the buffer has room
+    /// for new samples.
     pub fn count(&mut self) {
         let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(buffer) = samples.as_mut() else {
