@@ -48,9 +48,11 @@ pub const LEVEL_HISTORY: Level = Level(8);
 
 /// The version of the log format that adds three rules:
 ///
-/// - Bulk writes and undos of KV keys are refused if they would interfere with each other.
+/// - While new KV values are being rolled out to the nodes in steps, other bulk writes and undos
+///   under the same prefix are refused. The rollout would otherwise overwrite them.
 /// - Lock delays are stored in the replicated state.
-/// - If the leader's clock is set back, the time in the replicated state goes back too.
+/// - If the leader's clock is set far back, the time in the replicated state follows it. Otherwise,
+///   a clock that was once far ahead would leave that time frozen.
 pub const LEVEL_SAFETY: Level = Level(9);
 
 /// The version of the log format that adds prepared queries, and the replication of tokens and
@@ -80,18 +82,19 @@ pub const LEVEL_DELETIONS: Level = Level(13);
 /// - For a restore, the leader tracks which agents have reported the ACL tokens that they use.
 pub const LEVEL_LOCKS: Level = Level(14);
 
-/// From this version of the log format on, the leader keeps the latencies of calls between mesh
-/// services, and the call counts of the last hour. The counts include calls that fail in the
-/// caller's proxy.
+/// The version of the log format from which agents may send the leader detailed statistics about
+/// calls between mesh services, such as their latencies. The statistics are not written to the log.
+/// The version only guarantees that whichever server is the leader understands those messages.
 pub const LEVEL_CALLS: Level = Level(15);
 
 /// The version of the log format that adds standby mode, in which a cluster accepts no writes
 /// except restores.
 pub const LEVEL_STANDBY: Level = Level(16);
 
-/// From this version of the log format on, a service keeps its virtual address for as long as any
-/// configuration entry refers to it. In older versions, a service could lose the address if its
-/// name contained non-ASCII capital letters.
+/// From this version of the log format on, each service has an exact count of the configuration
+/// entries that reserve its virtual IP address, and keeps the address while any of them exists.
+/// Older formats search the entries by name instead. That search misses names with non-ASCII
+/// capital letters, so it could free an address that was still reserved.
 pub const LEVEL_ADDRESSES: Level = Level(17);
 
 /// The version of the log format that adds these rules about when old state becomes invalid:

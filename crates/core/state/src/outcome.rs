@@ -64,7 +64,7 @@ pub enum Refusal {
         /// is being registered.
         other: String,
         check: String,
-        /// The registration's node.
+        /// The name of the node that the catalog registration request is for.
         node: String,
     },
     /// A check has neither an id nor a name.
@@ -106,7 +106,7 @@ pub enum Refusal {
          Start or add another one first"
     )]
     TooFewServers {
-        /// The number of other voters that are running.
+        /// The number of voters that are running, not counting the server that wants to leave.
         running: u32,
         /// The number of voters, not counting the server that wants to leave.
         voters: u32,
@@ -120,8 +120,8 @@ pub enum Refusal {
     /// ACLs are already bootstrapped: the first management token was created at this index.
     #[error("Permission denied: ACL bootstrap no longer allowed (reset index: {0})")]
     Bootstrapped(u64),
-    /// A bulk write of keys, or a reset of keys to earlier values, is not possible for the given
-    /// reason. Invalid writes of prepared queries are also refused with this variant.
+    /// The command is invalid, for the reason in the message. Several kinds of commands share this
+    /// variant, such as bulk writes of keys and writes of prepared queries.
     #[error("{0}")]
     Invalid(String),
     /// A push (a write of many keys) or an undo conflicts with another write.

@@ -63,8 +63,10 @@ impl OtherFields {
         let prefixed = members
             .into_iter()
             .map(|(name, value)| (format!("{prefix}{name}"), value));
-        // The value is decoded from a string, because `serde_json::from_value` would compile a
-        // second decoder for every nested type.
+        // Encode the value as JSON text and parse it again, instead of calling
+        // `serde_json::from_value`. The program already has code to parse `T` from text.
+        // `from_value` would make the compiler generate more decoding code for `T` and all its
+        // nested types, which enlarges the binary.
         let text = prefixed.collect::<Value>().to_string();
         serde_json::from_slice(text.as_bytes()).unwrap_or_default()
     }

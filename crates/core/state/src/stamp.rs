@@ -4,8 +4,8 @@
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
 
-/// The metadata that every log entry carries next to its command. The history of keys is the only
-/// table that stores it.
+/// Says when a write was made, by whom, and why. Every command in the Raft log carries a stamp, and
+/// the history of KV keys shows this information with each change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Stamp {
     /// The leader's wall time in milliseconds since 1970.
@@ -16,8 +16,9 @@ pub struct Stamp {
     pub source: Source,
     /// The free-form reason that the author gave, or an empty string.
     pub reason: String,
-    /// Identifies a write that may arrive twice, so that it is applied only once. A cluster with a
-    /// single server does not need this.
+    /// A unique id for this write. An agent may send a write again if the leader changes before it
+    /// gets a reply, and the id lets the servers apply the write only once. A write without an id
+    /// is not checked for duplicates.
     pub origin: Option<Origin>,
 }
 
@@ -30,9 +31,9 @@ pub struct Origin {
     pub process: u64,
     /// The number of this write among all writes that `process` has sent, starting at 1.
     pub sequence: u64,
-    /// The sending process has replied to its clients for all writes up to this sequence number,
-    /// and will not retry them. Servers can discard the stored results of those writes, but must
-    /// not apply late duplicates.
+    /// The sending process has replied to its clients for all writes up to this sequence number, so
+    /// servers can discard the stored results of those writes. An earlier retry of such a write may
+    /// still be on its way through the network. Servers must not apply it when it arrives.
     pub answered: u64,
 }
 

@@ -83,23 +83,19 @@ impl<'a> Search<'a> {
     }
 
     /// Finds the recently changed keys in `journal`, the server's buffer of its latest changes.
-    /// This avoids scanning the history of every key.
+    /// This is a shortcut that avoids scanning the history of every key. `now` is the current
+    /// index.
     ///
-    /// Returns `None` if the buffer does not reach back far enough. Also returns `None`, without
-    /// looking at the buffer, in these cases:
-    /// - The search is for a single key.
-    /// - The search asks only for older changes, because `self.before` is not above the current
-    ///   index, `now`.
-    /// - The search is limited to a non-empty prefix, and goes back indefinitely because
-    ///   `self.after` is 0.
+    /// Returns `None` if the buffer does not reach back far enough, or if the shortcut is unlikely
+    /// to save work for this search. The caller then scans the history instead.
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let covers_all_keys = self.target.key.is_empty();
         let has_lower_bound = self.after > Index(0);
-        // Decide whether it is worth looking for the requested key versions in `journal`, which
-        // holds only the latest changes. It is worthwhile for a prefix query that has a minimum
-        // index. Without a minimum index, `journal` usually suffices only if it contains
-        // `self.limit` matching keys. That is likely enough only for the empty prefix, which
-        // matches all keys.
+        // `journal` holds only the latest changes, so reading it pays off only if the search can
+        // end within those changes. That is likely in two cases. A search of all keys soon finds
+        // `self.limit` changed keys. A search with a lower bound (`self.after`) need not look
+        // further back than that index. A search for a single key gains nothing, because that key's
+        // history can be looked up directly.
         let is_worthwhile = self.target.is_prefix && (covers_all_keys || has_lower_bound);
         let includes_newest = now < self.before;
         if !is_worthwhile || !includes_newest {
@@ -129,9 +125,10 @@ impl<'a> Search<'a> {
             let Some(history) = self.tables.history.get(key, self.tables.kv.find(key)) else {
                 continue;
             };
-            // Add the key to `found` only if `change` is the newest change in the key's history.
-            // This skips older changes of the same key. It also skips writes that left the value as
-            // it was, which appear in `journal` but are not recorded in the history.
+            // `found` collects the most recently changed keys, so add each key only at the newest
+            // change that its history has recorded. Comparing with the history is necessary because
+            // `journal` also lists writes that left the value as it was, and those create no new
+            // version of the key.
             let is_last_change = history
                 .changes
                 .last()

@@ -30,7 +30,11 @@ pub enum HistoryCommand {
     /// Sets the limits on how many old values are kept for the keys under a prefix. `None` removes
     /// the prefix's limits.
     Limit(Key, Option<Limits>),
-    /// Forgets the old values of the keys that were deleted after an index, to free a full disk.
+    /// Forgets the old values of the keys that were deleted after the index `after`.
+    ///
+    /// Deleting a key normally frees no space, because the history keeps its value. So while disk
+    /// space is low, the leader proposes this command regularly, each time for the keys that were
+    /// deleted since it last looked.
     PurgeDeleted { after: Index },
 }
 
@@ -60,7 +64,9 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
         HistoryCommand::Undo { target, index, cas } => undo(writer, target, *index, *cas),
         HistoryCommand::Purge(target) => {
             rules::allow_purge(writer.tables, target)?;
-            // The stored error messages of rollouts may quote the values, so they are erased too.
+            // The operator wants the old values of `target` to be erased everywhere. If a node has
+            // failed to load new KV values during a staged rollout, its error message is stored and
+            // may quote those values. So erase such messages too.
             errors::purge(writer.tables, Some(target));
             Ok(writer.tables.history.purge(target, |_| true))
         }
@@ -81,10 +87,10 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
                 )));
             }
             history.set_rule(writer.index, prefix, *limits);
-            // The new limits may turn the history off for some keys, whose old values must then not
-            // be kept anywhere. But when a node fails to apply a KV change, its stored error
-            // message may quote such values. Called with `None`, `purge` erases the messages that
-            // might quote a key whose history is off.
+            // The operator has just changed how much history is kept under `prefix`, and may have
+            // turned the history off. The old values of those keys must then not be stored
+            // anywhere. But the stored error message of a failed rollout may quote KV values, so
+            // erase each message that might quote a key whose history is off.
             let further_keys = None;
             errors::purge(writer.tables, further_keys);
             Ok(0)
@@ -112,8 +118,8 @@ pub(super) fn undo(
 
     let every_key = |_: &[u8]| true;
     // Choose the index whose values the keys are reset to. If the caller gave none, use the index
-    // just before the newest change to the keys, and remember that change in `last` for a later
-    // check.
+    // just before the newest change to the keys. Keep that change in `last`, because
+    // `allow_undo_of_last` must later check that undoing it is safe.
     let (index, last) = match index {
         Some(index) => (index, None),
         None => {

@@ -94,7 +94,8 @@ pub(crate) fn answer(
             let mut newest = None;
             let rows = tables
                 .scan(prefix)
-                // Hidden rows count for the index too, so note it before they are filtered out.
+                // Find the highest modify index before applying the ACL filter. Keys that the token
+                // may not read also count towards the index of the response.
                 .inspect(|row| newest = newest.max(Some(row.modify_index)))
                 .filter(|row| filter.shows(Resource::Key, row.key()));
             let keys = names(rows, prefix, separator);
@@ -103,7 +104,8 @@ pub(crate) fn answer(
     }
 }
 
-/// Returns the index that a list of the keys under `prefix` would have. It visits every such key.
+/// Returns the index that a query for all keys under `prefix` would report in `X-Consul-Index`,
+/// without building the response. The cost still grows with the number of keys under `prefix`.
 pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
     let newest = tables.scan(prefix).map(|row| row.modify_index).max();
     prefix_index(tables, prefix, newest)
@@ -112,9 +114,8 @@ pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
 /// Returns the index of the newest change under a prefix, including deletions. `newest` is the
 /// highest modify index among the prefix's keys.
 ///
-/// The index of the whole KV table is returned instead if the prefix is the empty string, or if
-/// there are neither keys nor tombstones under it. For this test, a tombstone does not count if it
-/// comes from a recursive delete of a shorter prefix.
+/// To match Consul, the index of the whole KV table is returned instead for the empty prefix, and
+/// for a prefix that has neither keys nor tombstones of its own.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/random/kv1, random/kv2.
 fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index {
@@ -145,7 +146,9 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     if has_own_index { index } else { tables.index }
 }
 
-/// Returns the distinct names of `rows`, each cut after the first separator that follows `prefix`.
+/// Returns the keys of `rows` as the KV API lists them for `?keys&separator=`. Each key is cut
+/// after the first `separator` that follows `prefix`, and duplicates are dropped. With the prefix
+/// `a/` and the separator `/`, the keys `a/b/c` and `a/b/d` become the single name `a/b/`.
 pub(crate) fn names<'a>(
     rows: impl Iterator<Item = &'a Arc<KvRow>>,
     prefix: &Key,

@@ -19,11 +19,15 @@ use crate::table::{HotSet, HotTable, Set, Tree, compare_by_key, read_ahead};
 
 /// One key with its value.
 ///
-/// `bytes` packs these parts into one allocation, in this order: the offset of the key's end, the
-/// tenancy, the key, the length of the attributes, the attributes, and the value. The tenancy and
-/// the key together are the row's key in the table, so a lookup compares plain bytes. The
-/// attributes are the flags, the lock index and the session. Trailing attributes that are not set
-/// are omitted, so most rows have none.
+/// `bytes` packs these parts into one allocation, in this order:
+///
+/// 1. The offset at which the key ends.
+/// 2. The id of the key's namespace and partition, followed by the key. The table is sorted by
+///    these two together, so a lookup compares plain bytes.
+/// 3. The length of the attributes.
+/// 4. The attributes, which are the flags, the lock index and the session. Trailing attributes that
+///    are not set are omitted, so most rows have none.
+/// 5. The value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KvRow {
     bytes: Box<[u8]>,
@@ -34,7 +38,7 @@ pub struct KvRow {
     pub(crate) creation: CreationSlot,
 }
 
-/// The lock of a row.
+/// The state of a key's session lock: which session holds it, and how often it has been acquired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Lock {
     /// The session that holds the lock, if any.
@@ -73,7 +77,8 @@ impl KvRow {
         }
     }
 
-    /// The key, without its tenancy.
+    /// Returns the key as clients see it, without the namespace and partition id that is stored in
+    /// front of it.
     #[inline]
     pub fn key(&self) -> &[u8] {
         self.full_key().get(TENANCY_BYTES..).unwrap_or_default()
@@ -283,8 +288,9 @@ pub struct KvTables {
     pub(crate) held: Set<(SessionId, Key)>,
     /// The index of the newest change of the whole table, deletions included.
     pub(crate) index: Index,
-    /// A lower bound for the index of every prefix. It rises when tombstones are reaped, and when a
-    /// backup is restored.
+    /// The lowest index that a query for a key prefix may report in `X-Consul-Index`. Such a query
+    /// takes the tombstones of deleted keys into account. When a tombstone is removed, this field
+    /// rises to the tombstone's index, so that the reported index does not go backwards.
     pub(crate) floor: Index,
     /// The total size that the rows take in a backup.
     pub(crate) backup_bytes: BackupBytes,
@@ -362,11 +368,11 @@ impl KvTables {
         names
     }
 
-    /// Returns the prefix that a blocking query should watch when no key starts with `prefix`. Such
-    /// a query also wakes for changes to nearby keys, as in Consul (see `KvQuery::topics`).
+    /// Returns the prefix that a blocking query should watch when no key starts with `prefix`. In
+    /// Consul, such a query also wakes for changes to keys with similar names, and some clients
+    /// depend on that. The following two steps imitate Consul's choice of those keys.
     ///
-    /// The result is found by shortening `prefix` twice. Take the keys `app/dns` and `app/web`, and
-    /// the prefix `app/db/`:
+    /// Take the keys `app/dns` and `app/web`, and the prefix `app/db/`:
     ///
     /// 1. Shorten the prefix until some key starts with it. This gives `app/d`, which matches
     ///    `app/dns`.
@@ -382,8 +388,8 @@ impl KvTables {
         }
         let best_match = prefix.as_bytes().get(..shared_len).unwrap_or_default();
         let second_best_len = self.longest_match_outside(best_match, prefix.as_bytes());
-        // Keep at least one byte of `prefix`. A blocking query watches the result, and an empty
-        // prefix would wake it for every write to the KV store.
+        // A blocking query will watch the prefix that is returned here. Keep it at least one byte
+        // long, because the empty prefix would wake the query for every write to the KV store.
         Key(prefix.0.slice(..second_best_len.max(1)))
     }
 

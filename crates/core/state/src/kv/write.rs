@@ -177,7 +177,11 @@ fn delete(writer: &mut Writer<'_>, key: &Key) {
     replace_with_tombstone(writer, key, tombstone);
 }
 
-/// Deletes every key under `prefix`. Their tombstones record the length of the prefix.
+/// Deletes every key under `prefix`.
+///
+/// Each key's tombstone records the length of `prefix`. A later query for a longer prefix needs
+/// that length to report the same index as Consul does after a recursive delete (see
+/// `prefix_index`).
 fn delete_tree(writer: &mut Writer<'_>, prefix: &Key) {
     let keys: Vec<Key> = writer
         .tables

@@ -12,8 +12,9 @@ use serde::Serialize;
 use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
-/// Once `CaLedger::holds_ms` has more entries than this, the entries for CA roots that are not
-/// needed any more are dropped. Entries for this datacenter's own roots are always kept.
+/// `CaLedger::holds_ms` records how much longer each CA root is needed. Once it has more entries
+/// than this, those whose time has run out are dropped, unless the root is still one of this
+/// datacenter's own.
 const PRUNE_HOLDS_ABOVE: usize = 128;
 /// The maximum number of datacenters in `CaLedger::datacenters`. This is more than one WAN gossip
 /// pool can carry.
@@ -37,7 +38,8 @@ pub struct CaLedger {
     pub primary_settings: SharedSettings,
 }
 
-/// A root, and the kind of leaf certificate that depends on it.
+/// A CA root, together with one purpose for which it is needed: verifying either the certificates
+/// of mesh services, or those of client agents.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub struct RootUse {
     pub root_id: String,
@@ -67,7 +69,8 @@ pub struct SharedSettings {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SettingValue {
-    /// The value of the CA setting as JSON, exactly as the operator wrote it.
+    /// The value of one setting of the mesh CA, such as `LeafCertTTL`, encoded as JSON. It keeps
+    /// the operator's spelling, so use `normalized` to compare values.
     pub json: String,
     /// The CA setting's value in a canonical form, so that different spellings of the same value
     /// compare as equal.
@@ -86,9 +89,9 @@ pub enum LedgerChange {
         root_use: RootUse,
         hold_ms: u64,
     },
-    /// Reduces the remaining time for which a CA root must be kept from `from_ms` to `to_ms`. Does
-    /// nothing if the stored time is not `from_ms`, which means that another write changed it in
-    /// the meantime.
+    /// The leader writes this command as time passes, to count down how much longer a CA root is
+    /// needed. It lowers the remaining time to `to_ms`, but only if the stored time still equals
+    /// `from_ms`. Otherwise it could undo an `Extend` that was applied in the meantime.
     CountDown {
         root_use: RootUse,
         from_ms: u64,
@@ -105,7 +108,10 @@ pub enum LedgerChange {
 }
 
 impl CaLedger {
-    /// Applies one change. `is_own_root` tells whether a root id belongs to this datacenter's CA.
+    /// Applies `change` to this record of which CA roots are still needed.
+    ///
+    /// When `holds_ms` grows too large, its expired entries are dropped, but never those for this
+    /// datacenter's own roots. `is_own_root` recognizes those roots by their id.
     pub(super) fn apply(&mut self, change: &LedgerChange, is_own_root: impl Fn(&str) -> bool) {
         match change {
             LedgerChange::Extend { root_use, hold_ms } => {

@@ -92,8 +92,9 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
         | ConnectCommand::Rotate { .. } => {}
     }
 
-    // Comparing the number of roots is enough to detect a change to them. A command that brings no
-    // new CA settings can only add one root or remove one.
+    // Wake the blocking queries for the CA roots if the CA's settings or roots have changed. For
+    // the roots, comparing their number is enough: even a rotation adds a root, because the old
+    // root stays trusted.
     let has_changed = has_new_settings || connect.roots.len() != root_count_before;
     if has_changed {
         connect.index = index;
@@ -109,7 +110,8 @@ fn apply_change(connect: &mut ConnectTables, change: &CaChange, index: Index) {
     Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
 }
 
-/// Puts those of `roots` that are not trusted yet at the front of the list, in their given order.
+/// Adds `roots`, the CA roots of the former primary datacenter, to the roots that this datacenter
+/// trusts after its promotion to primary. Roots that are already trusted are skipped.
 fn add_inherited_roots(connect: &mut ConnectTables, roots: &[Arc<PublicCaRoot>], index: Index) {
     for root in roots.iter().rev() {
         if connect.roots.iter().all(|trusted| trusted.id != root.id) {

@@ -122,21 +122,17 @@ impl ConnectTables {
     /// If the backup is an older state of the same CA, the replaced roots stay trusted, because
     /// certificates that they have signed are still in use. If the backup is from another CA, the
     /// replaced roots are dropped.
-    ///
-    /// `self.mesh.ledger` records how much longer each root is needed by the certificates that it
-    /// has signed. The ledger is not part of a backup, so a restore does not replace it. If the
-    /// backup is from another CA, this function removes the ledger's records for the certificates
-    /// of client agents.
     pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
         let is_same_ca = self
             .roots
             .iter()
             .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
-            // The backup is from another CA, so the roots from before the restore are dropped. Also
-            // remove the records in `holds_ms` which say that those roots have signed certificates
-            // for client agents. `was_own_root` reads those records, and in a later restore it
-            // would take the dropped roots for earlier roots of the current CA.
+            // The backup is from another CA, so this datacenter stops trusting the roots that it
+            // had before the restore. It must also forget that they were its own, or a later
+            // restore would mistake them for earlier roots of the current CA. `was_own_root`
+            // recognizes own roots by their `LeafKind::Agent` entries in `holds_ms`, so remove
+            // those entries.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;
@@ -157,10 +153,10 @@ impl ConnectTables {
     /// roots at some time. `replaced` lists the roots that the datacenter had just before the
     /// restore.
     fn was_own_root(&self, root: &CaRoot, replaced: &[Arc<CaRoot>]) -> bool {
-        // `root` was one of this datacenter's own roots if it is in `replaced`, the roots that were
-        // trusted just before the restore. But `root` may have been retired earlier than that. So
-        // also look in `holds_ms`, which keeps a record for each root that has signed certificates
-        // for this datacenter's agents. The record outlasts the root, until the ledger is pruned.
+        // Finding `root` in `replaced` shows that it was this datacenter's own, but that list lacks
+        // the roots that have been retired since the backup was taken. So also look in `holds_ms`.
+        // That map has an entry for each root that has signed certificates for this datacenter's
+        // agents, and the entry usually remains after the root is retired.
         let use_by_agents = RootUse {
             root_id: root.id.clone(),
             kind: LeafKind::Agent,

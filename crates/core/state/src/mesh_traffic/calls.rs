@@ -60,13 +60,15 @@ impl CallReport {
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
-    /// How many of the errors in `calls` are also reported by the caller's proxy. Both proxies
-    /// report an error if the caller's proxy had already given up on the call, or saw the response
-    /// break off. The leader uses this number to avoid counting those errors twice.
+    /// The destination's proxy counts its errors in `calls`. This is how many of those errors the
+    /// caller's proxy reports as well, because it had already given up on the call or saw the
+    /// response break off. The leader receives the reports of both proxies, and uses this number to
+    /// avoid counting an error twice.
     pub late_errors: u64,
     /// The time until the headers of each response arrived. The histogram is empty for TCP.
     pub latencies: Latencies,
-    /// The cause of the most recent call for which the proxy had no response to forward.
+    /// The reason for the most recent failure in which the destination's proxy had no response to
+    /// pass back to the caller.
     pub cause: Option<FailureCause>,
 }
 
@@ -85,8 +87,8 @@ pub struct SentCalls {
     /// The number of calls that never reached the destination service's proxy. They are missing
     /// from the counts which that proxy reports.
     pub unreached: u64,
-    /// The number of calls that were sent but got no complete response. Unlike the `unreached`
-    /// calls, these also appear in the request count that the destination's proxy reports.
+    /// The number of calls that were sent to the destination's proxy, but got no complete response.
+    /// That proxy also includes these calls in the request count that it reports.
     pub unanswered: u64,
     /// The cause of the most recent failure.
     pub cause: Option<FailureCause>,

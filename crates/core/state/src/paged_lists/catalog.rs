@@ -41,7 +41,8 @@ const TEXT_BYTES_MAX: usize = 200;
 /// In the list of checks, outputs are truncated to this length, which is the default of
 /// `check_output_max_size`.
 const OUTPUT_BYTES_MAX: usize = 4096;
-/// The instance id that stands for a node itself, because the checks of a node have no service id.
+/// Failing checks are looked up by the id of their service instance. A node-level check belongs to
+/// no instance, so it is stored under this empty id.
 const NODE_ITSELF: &str = "";
 
 /// The context for answering one `ListQuery` from the catalog. The methods that build a page return
@@ -208,8 +209,9 @@ impl<'a> Listing<'a> {
     fn found_services(&self) -> impl Iterator<Item = Found<&'a ServiceName>> {
         let ListQuery { node, service, .. } = self.query;
         let lists_everything = node.is_none() && service.is_none() && !self.is_narrowed();
-        // `all_services` checks permissions by service name. That is enough only if no instance can
-        // be hidden because of its node.
+        // A token may see an instance only if it may read both the service and the instance's node.
+        // `all_services` is a fast path that does not check the permissions for nodes, so use it
+        // only if the token may read every node.
         let services = if lists_everything && self.permissions.shows_all(Resource::Node) {
             self.all_services()
         } else {

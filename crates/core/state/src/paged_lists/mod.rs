@@ -117,7 +117,8 @@ impl ListSource {
         tables.acl.index().max(rows_index)
     }
 
-    /// Returns the kinds of changes that wake a blocking query on these tables.
+    /// Returns the kinds of changes that must wake a blocking query for a list of catalog rows or
+    /// of keys. ACL changes are included, because they can change which rows a token sees.
     pub(crate) fn topics(self) -> Vec<Topic> {
         match self {
             ListSource::Catalog => vec![Topic::Nodes, Topic::Services, Topic::Checks, Topic::Acl],

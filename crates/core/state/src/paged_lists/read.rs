@@ -4,7 +4,8 @@ use super::{List, ListQuery, Listed, catalog, keys};
 use crate::acl::{Resource, RowFilter};
 use crate::store::Tables;
 
-/// Answers a list query. Returns `None` if the query's filter exceeds its budget of steps.
+/// Builds the page of a list that `query` asks for. The work for evaluating the query's filter
+/// expression is limited, and this returns `None` if the filter exceeds that limit.
 pub(crate) fn answer(
     tables: &Tables,
     query: &ListQuery,

@@ -33,11 +33,13 @@ impl<T> Sidecars<T> {
         Sidecars { by_destination }
     }
 
-    /// If several sidecars serve the same instances, keeps only the sidecar for which `key` is
-    /// lowest.
+    /// Where several sidecars serve the same instances, keeps only the sidecar for which the
+    /// function `key` returns the lowest value. Callers pass the sidecar's health as the key,
+    /// because they need only the least healthy sidecar of each instance.
     ///
-    /// This keeps lookups fast. A sidecar that does not name a specific instance matches every
-    /// instance of its service on the node, and a node may have thousands of these sidecars.
+    /// Dropping the other sidecars keeps lookups fast. A sidecar that does not name a specific
+    /// instance matches every instance of its service on the node, and a node may have thousands of
+    /// these sidecars.
     #[must_use]
     pub fn keep_lowest_by<K: Ord>(mut self, key: impl Fn(&T) -> K) -> Self {
         for values in self.by_destination.values_mut() {
@@ -51,8 +53,8 @@ impl<T> Sidecars<T> {
         self.by_destination.is_empty()
     }
 
-    /// Finds the sidecars that serve `instance`, and returns the `T` that was passed to `new` with
-    /// each.
+    /// Finds the sidecars that serve `instance`. For each one, returns the value that the caller
+    /// attached to it in `new`, such as the sidecar's health.
     pub fn of(&self, instance: &ServiceRow) -> impl Iterator<Item = &T> + use<'_, T> {
         let lookup = |id| {
             self.by_destination

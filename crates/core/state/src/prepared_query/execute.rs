@@ -68,7 +68,8 @@ pub struct Dependencies {
     /// Each service and datacenter that was queried, with the Raft index that its response
     /// reported. The index is `None` if there was no response.
     pub targets: Vec<(QueryTarget, Option<Index>)>,
-    /// True if the targets were queried for mesh endpoints.
+    /// True if the prepared query looked up the mesh endpoints of each service in `targets`,
+    /// instead of the service's own instances.
     pub connect: bool,
 }
 
@@ -140,7 +141,8 @@ pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<
         .iter()
         .flatten()
         .map(|target| (&*target.datacenter, &*target.service));
-    // In each pair of datacenter and service, an empty string stands for the query's own.
+    // List the places to fail over to, as pairs of a datacenter and a service name. An empty
+    // datacenter means `home`, and an empty service name means `query.service`.
     let candidates = nearest.chain(listed).map(|name| (name, "")).chain(targets);
 
     // The list starts with the query's own target so that duplicates of it are skipped too. That

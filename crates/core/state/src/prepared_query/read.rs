@@ -53,7 +53,9 @@ pub(crate) fn answer(
         PreparedRead::Resolve(name) => tables.resolve(name),
     };
     let row = row.ok_or(PreparedError::NotFound)?;
-    // A plain query without a name needs no permission: knowing its id is enough.
+    // Check the token's permission to read this prepared query. `need` returns `None` for a query
+    // that has no name and is not a template. As in Consul, anyone who knows the id of such a query
+    // may read it.
     if !is_management && let Some(need) = row.need(Access::Read) {
         permissions
             .require(need)

@@ -72,8 +72,11 @@ impl PreparedRow {
         }
     }
 
-    /// Returns the row's key in the table of names. A plain query without a name has no key, but a
-    /// template without a name has the empty key, which is a prefix of every name.
+    /// Returns the key under which this prepared query is found by name, or `None` if it can be
+    /// found only by its id.
+    ///
+    /// A template answers for every name that starts with its own. So a template without a name is
+    /// a catch-all, and gets the empty string as its key.
     fn name_key(&self) -> Option<String> {
         if self.name.is_empty() && !self.is_template {
             return None;

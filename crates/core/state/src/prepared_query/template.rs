@@ -102,7 +102,8 @@ struct Variables<'a> {
     /// The value of `${name.prefix}`. This is the template's own name, which is a prefix of the
     /// queried `name`.
     prefix: &'a str,
-    /// The capture groups of the template's regular expression in `name`, if it has one.
+    /// The capture groups from matching the template's regular expression against the queried
+    /// `name`. This is `None` if the template has no regular expression.
     groups: Option<Groups<'a>>,
 }
 

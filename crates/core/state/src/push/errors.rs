@@ -16,7 +16,8 @@ pub const STOPPED_BY_HAND: &str = "it was stopped by hand";
 /// The error message for a rollout that was cancelled by a restore.
 pub(super) const RESTORED: &str = "a backup was restored";
 
-/// Replaces an error message that the caller's token may not read.
+/// When a node fails to load new KV values, its error message may quote those values. A caller
+/// whose token may not read the node or the keys is shown this text instead of the node's message.
 const HIDDEN: &str =
     "a node has failed. Details are hidden: the token cannot read the node or some of its keys";
 /// The text that is stored in place of a node's error message when the message is erased, because
@@ -135,8 +136,9 @@ pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
     }
 }
 
-/// Returns the text that replaces an erased error message from `node`. Like the original message,
-/// the text starts with the node's name, so the failed node can still be identified.
+/// Returns the text to store in place of an error message from `node`, when that message must be
+/// erased because it may quote KV values that are not to be kept. The text still starts with the
+/// node's name, so the failed node can be identified.
 fn purged_error(node: &str) -> String {
     format!("{node}: {PURGED}")
 }
@@ -150,10 +152,10 @@ fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyO
         // Find the keys that are under both `prefix_off` and `scope`. For `a/` and `a/b/`, these
         // are the keys under `a/b/`. The longer prefix sorts last, so `max` picks it.
         let overlap = prefix_off.max(&scope.key);
-        // We are looking for keys in `scope` whose history is turned off. History is turned off for
-        // `prefix_off`, so skip that prefix if it shares no keys with `scope`. Also skip it if a
-        // setting for a longer prefix turns history back on for `overlap`, the prefix of the shared
-        // keys.
+        // This function looks for keys in `scope` that keep no history, and `prefix_off` is one
+        // prefix whose history is turned off. That prefix is irrelevant if it has no keys in common
+        // with `scope`. It is also irrelevant if a more specific setting turns the history back on
+        // for the common keys (`overlap`).
         if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
         }

@@ -23,8 +23,11 @@ pub(crate) fn is_held(tables: &Tables, key: &[u8]) -> bool {
     tables.has_lock_rule() && is_semaphore_in_use(tables, row)
 }
 
-/// True if `row` is the `.lock` key of a semaphore, and a contender holds a key next to it. The
-/// flags of the key prove nothing, because a semaphore that is built on the HTTP API sets none.
+/// True if `row` is the `.lock` key of a Consul semaphore that is in use. That is the case if a
+/// session holds another key in the same directory.
+///
+/// `consul lock` marks its semaphore keys with a special `Flags` value, but programs that build a
+/// semaphore directly on the HTTP API do not. So this function ignores the flags.
 fn is_semaphore_in_use(tables: &Tables, row: &KvRow) -> bool {
     let Some(directory) = row.key().strip_suffix(b".lock") else {
         return false;

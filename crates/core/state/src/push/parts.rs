@@ -58,7 +58,8 @@ struct Parts {
     commands: Vec<PushCommand>,
     /// The total number of key writes and deletions in `commands`.
     staged_count: u64,
-    /// The key writes and deletions collected for the next command.
+    /// A bulk write that is too large for one Raft log entry is split into several commands. These
+    /// are the key writes and deletions for the command that is currently being filled.
     edits: Vec<Edit>,
     /// The encoded size, so far, of the Raft command that is being filled with `edits`.
     bytes: usize,

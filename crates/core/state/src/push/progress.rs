@@ -87,14 +87,17 @@ impl HeldReport {
 pub struct Follower {
     pub node: NodeName,
     pub is_down: bool,
-    /// True if one of the node's checks is critical. Only `PushQuery::Followers` sets this field.
+    /// True if one of the node's health checks is critical. This is needed only for choosing the
+    /// nodes that try new KV values first. So it is filled in only in the answer to
+    /// `PushQuery::Followers`, and is false elsewhere.
     pub is_critical: bool,
     /// The KV prefixes whose values this node writes to local files or passes to programs. The map
     /// includes only the prefixes that overlap the prefix which the caller asked about. The value
     /// of each entry is the index of the newest change to a key in that overlap.
     pub prefixes: SortedMap<Key, Index>,
-    /// The ids of the running rollouts (KV changes that reach the nodes in steps). The node may
-    /// already be using their new values.
+    /// The ids of all rollouts that are still running. A rollout lets some nodes try new KV values
+    /// before they are written to the KV store. If a node reports that it uses values from a
+    /// rollout that is not in this list, the node is out of date.
     pub running: Vec<Index>,
 }
 
@@ -126,8 +129,8 @@ impl Follower {
 /// up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetVersion {
-    /// A node counts as up to date once it has applied all KV changes up to this index to its local
-    /// copies of the keys.
+    /// A node can sync KV keys to local files or programs. With this variant, the node counts as up
+    /// to date once it has synced all changes up to the given index.
     Index(Index),
     /// A node counts as up to date once its local copies of the KV keys have the new values from
     /// one particular rollout. A rollout is a KV change that is delivered to the nodes in steps,
@@ -160,14 +163,12 @@ impl TargetVersion {
 
     /// Returns true if a node has synced the KV values that a client is waiting for. `self`
     /// identifies the awaited values, and `version` identifies the values that the node has for one
-    /// prefix.
+    /// key prefix.
     ///
-    /// `newest` is the index of the last change under that prefix. A node that has this change
-    /// needs no higher index.
+    /// `newest` is the index of the last change under that prefix. If the client waits for a higher
+    /// index than `newest`, reaching `newest` is enough, because the keys have not changed since.
     ///
-    /// `running` lists the unfinished rollouts (KV changes that some nodes get before they are
-    /// written to the KV store). When waiting for an index, a node is out of date if it still uses
-    /// values from a rollout that has ended.
+    /// `running` lists the ids of the staged rollouts that have not ended yet.
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
             TargetVersion::Index(index) => {
@@ -179,10 +180,10 @@ impl TargetVersion {
                 let is_running = |id: &u64| running.contains(&Index(*id));
                 has_all_changes && version.pushes.iter().all(is_running)
             }
-            // To count as up to date, the node must have exactly the values that the KV store had
-            // at `index`. A staged rollout gives some nodes new values before writing them to the
-            // KV store. `version.pushes` lists the rollouts whose values this node uses, so it must
-            // be empty.
+            // A client is waiting for the values that it wrote at `index`, but later writes have
+            // replaced some of them. A node that has read the keys at a later index may never have
+            // seen the client's values, so only exactly `index` counts. The node must also not be
+            // using trial values from a staged rollout, which `version.pushes` would list.
             TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
         }

@@ -36,8 +36,10 @@ pub enum PushQuery {
     Steps(Key, NodeName),
     /// Returns the nodes that sync keys under the given prefix to local files or programs.
     Followers(Key),
-    /// Counts the keys under the given prefix whose last write or deletion has the given index.
-    /// Keys for which a newer change is still being rolled out to the nodes are not counted.
+    /// Counts how many of the keys that a write changed are still as that write left them. The
+    /// fields are the prefix of the keys and the index of the write. A client that waits for its
+    /// write to reach the nodes uses the count to notice that some of its values have been
+    /// replaced.
     Intact(Key, Index),
     /// Returns the id of the cluster, and the index at which the cluster was last restored from a
     /// backup or recovered after losing its quorum.
@@ -64,14 +66,16 @@ pub enum PushBody {
 /// Tells a node that syncs a KV prefix which cluster it has read the keys from. It also says when
 /// that cluster was last restored from a backup, or recovered after losing its quorum.
 ///
-/// The node fetches the keys and this value in two separate queries, and the cluster might be
-/// rebuilt or restored in between. So this value also includes the name and `CreateIndex` of the
-/// first key under the prefix. If they do not match the first key that the node has fetched, the
-/// node does not trust this value.
+/// The keys and this value are fetched in two separate queries, and the cluster might be rebuilt or
+/// restored in between. As a spot check, this value includes the name and `CreateIndex` of the
+/// first key under the prefix. If the fetched keys begin differently, the two answers describe
+/// different states, and this value is not trusted.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
-    /// The name and `CreateIndex` of the key that sorts first under the queried prefix.
+    /// The name and `CreateIndex` of the first key under the queried prefix. The keys themselves
+    /// are fetched by a separate query. If that query returns a different first key, `origin` may
+    /// not apply to the fetched keys.
     first: Option<(Key, Index)>,
 }
 
@@ -92,14 +96,13 @@ impl OriginProof {
         }
     }
 
-    /// Returns the id of the cluster that the KV rows in `rows` were read from. The result also has
-    /// the index at which that cluster was last restored from a backup, or recovered after losing
-    /// its quorum.
+    /// Returns the id of the cluster that the KV rows in `rows` were read from, and the index at
+    /// which that cluster was last restored or recovered.
     ///
-    /// `self` holds those two values, but it was fetched by a different query than `rows`, and the
-    /// cluster may have been rebuilt or restored in between. To detect that, `self` also holds the
-    /// name and `CreateIndex` of the first key under the same prefix. If they do not match the
-    /// first of `rows`, this returns the default value, which means "unknown".
+    /// `self` and `rows` come from two separate queries for one key prefix, and the cluster may
+    /// have been rebuilt or restored between them. As a spot check, this compares the first key
+    /// that each query saw. If the keys differ in name or `CreateIndex`, it returns the default
+    /// value, which means "unknown".
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(key_and_create_index) == self.first {
             self.origin.clone()
@@ -148,16 +151,13 @@ impl NodeSteps {
         let mut applied_ids = Vec::new();
         for (id, edits) in &self.pending {
             // A staged rollout gives its `edits` to some nodes before writing them to the KV store.
-            // This node applies them on top of `keys`, the rows that it has read from the store.
+            // Those nodes apply the edits on top of `keys`, the rows that they have read from the
+            // store.
+            //
             // Each edit can name the modify index that it expects its key to have. If any key has a
-            // different index, skip all of `edits`.
-            //
-            // A mismatch has three possible causes:
-            //
-            // - `keys` is out of date.
-            // - The rollout has meanwhile written `edits` to the store, so `keys` already includes
-            //   them.
-            // - Someone else has changed a key, and the servers will reject `edits`.
+            // different index, the edits were made for another state of the keys. For example, the
+            // rollout may have written them to the store by now. Skip all of them in that case, so
+            // that the node uses the stored values and not a mixture of two states.
             let fits = edits
                 .iter()
                 .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
@@ -191,9 +191,9 @@ pub(crate) fn answer(
     // query from going backwards when the records of old rollouts (step-by-step KV changes) are
     // removed.
     //
-    // The queries `Intact`, `Origin` and `Followers` always report exactly `floor`, even after
-    // their results have changed. So they must not be used as blocking queries, which would miss
-    // changes.
+    // Some of the match arms below track no index of their own, and simply report `floor`. Those
+    // queries cannot be used as blocking queries, because their index does not rise when their
+    // result changes.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {
@@ -223,7 +223,9 @@ pub(crate) fn answer(
     }
 }
 
-/// Returns the index of the answer, and the rollouts that overlap `prefix`, newest first.
+/// Lists the rollouts (KV changes that reach the nodes in steps) that may affect keys under
+/// `prefix`, newest first. Only rollouts whose keys the token may read are included. Also returns
+/// the index at which the list last changed, for blocking queries.
 fn visible_rollouts(
     tables: &Tables,
     prefix: &Key,
@@ -272,15 +274,17 @@ fn node_steps(
         };
 
         if let Some(written_at) = rollout.written() {
-            // The new values that this node received early were written to the KV store at
-            // `written_at`. The node must read the keys at that index or later, or it would go back
-            // to the old values.
+            // This staged rollout first sent its new values directly to selected nodes, including
+            // `node`. It has since written them to the KV store, at the index `written_at`, and
+            // they are not sent separately any more. So the node must read the store at that index
+            // or later, or it would go back to the old values.
             index = index.max(written_at);
             steps.keys_index_min = steps.keys_index_min.max(written_at);
         } else if let Some(end) = &rollout.end {
             // A staged rollout gave this node new KV values to test, but was cancelled before
-            // writing them to the KV store. Leave those values out of `steps`. Raise `index` so
-            // that the node's blocking query returns, and the node goes back to the stored values.
+            // writing them to the KV store. Do not send those values to the node any more. Raise
+            // `index` so that the node's blocking query returns, and the node goes back to the
+            // stored values.
             index = index.max(end.index);
         } else {
             // A staged rollout lets selected nodes test new KV values before it writes them to the
@@ -323,11 +327,12 @@ fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
     filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()))
 }
 
-/// Counts the keys under `prefix` that were last written or deleted at the index `written`.
+/// Counts the keys under `prefix` that are still as the write at the index `written` left them. A
+/// client that waits for that write to reach the nodes uses the count to notice that some of its
+/// values have been replaced.
 ///
-/// A key is not counted if the caller may not read it. Nor is it counted if a running rollout that
-/// began after `written` changes the key. A rollout gives new values to some nodes before writing
-/// them to the KV store, so those nodes may already see a different value.
+/// A key also counts as replaced if a later staged rollout is trying out a new value for it,
+/// because some nodes already use that value. Keys that the caller may not read are left out.
 fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let mut keys: SortedSet<&[u8]> = last_changes(&target, tables)
@@ -348,9 +353,10 @@ fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilte
         .count() as u64
 }
 
-/// Returns the nodes that copy keys under `prefix` to local files or programs. For each prefix that
-/// a node copies, the result has the index of the newest change. Changes outside `prefix` are
-/// ignored.
+/// Returns the nodes that sync keys under `prefix` to local files or programs. Each node comes with
+/// the prefixes that it syncs, and with the index that it must reach for each to be up to date.
+/// That index belongs to the newest change in the KV store that is under both the synced prefix and
+/// `prefix`.
 fn all_followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     // Many nodes sync the same key prefix, so the index of its newest change is cached here.
     let mut newest_by_prefix: SortedMap<&Key, Index> = SortedMap::new();

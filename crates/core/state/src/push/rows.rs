@@ -65,11 +65,15 @@ pub struct RolloutPlan {
     pub timeout_ms: u64,
 }
 
-/// A change to KV keys that reaches the nodes in steps. Each step gives the new values to more
-/// nodes, and the final step writes them to the KV store.
+/// A change to KV keys that is tried out on a few nodes before it is written to the KV store.
+///
+/// Nodes that sync keys to local files or programs also ask the servers for the rollouts that have
+/// selected them, and use those values in place of the stored ones. Each step of the rollout
+/// selects more nodes, and the final step writes the values to the KV store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// The index at which this KV change began to be rolled out. It also serves as a unique id.
+    /// The index of the log entry that started this rollout. It also serves as the rollout's unique
+    /// id.
     pub id: Index,
     pub prefix: Key,
     pub plan: Arc<RolloutPlan>,
@@ -77,7 +81,7 @@ pub struct Rollout {
     pub wall_ms: u64,
     /// Who started the rollout, and why.
     pub by: Authorship,
-    /// The number of keys that the rollout writes or deletes.
+    /// The number of KV keys that this change writes or deletes.
     pub keys: u64,
     /// This KV change is delivered to the nodes in steps, and this list has the index at which each
     /// step so far began.
@@ -86,7 +90,8 @@ pub struct Rollout {
     /// follows them, and writes the values to the KV store. So this list can be one longer than
     /// `plan.steps`.
     pub begun: Vec<Index>,
-    /// `None` while the rollout is running.
+    /// When and how the delivery of this KV change to the nodes ended, or `None` while it is still
+    /// in progress.
     pub end: Option<End>,
     /// The health checks that were already critical when this rollout began. Unlike checks that
     /// turn critical later, they do not make the rollout fail.
@@ -121,7 +126,8 @@ pub struct Rollout {
     pub scope: Option<Key>,
 }
 
-/// Records when and how a rollout has ended.
+/// Records when and how a rollout has ended. A rollout is a change to KV keys that is delivered to
+/// the nodes in steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct End {
     pub index: Index,
@@ -182,11 +188,11 @@ impl Rollout {
     }
 
     /// Returns an error message if an unrelated write has changed one of the keys that this rollout
-    /// changes.
+    /// changes. The rollout must then neither write its new values nor put the old ones back,
+    /// because either would overwrite that write.
     ///
-    /// A rollout first sends new KV values to selected nodes only, and writes them to the KV store
-    /// later. Until that write, this function looks for changes made since the rollout began. After
-    /// that write, it looks for changes made since the write.
+    /// Each item of `self.edits` holds the modify index that its key is expected to have, so
+    /// comparing those indexes with `kv` is enough.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
         conflict(&self.edits, |key| kv.get(key))
     }
@@ -210,7 +216,9 @@ impl Rollout {
 
         for node in pushes.follows.keys() {
             let is_registered = catalog.node(node).is_some();
-            // The nodes in `witnesses` are added by the next loop.
+            // Skip the nodes that have left the catalog. Also skip those in `self.witnesses`, the
+            // nodes that are recorded as having been sent the new values. The next loop adds all of
+            // those to `followers`.
             if !is_registered || self.witnesses.contains_key(node) {
                 continue;
             }
@@ -226,13 +234,13 @@ impl Rollout {
         followers
     }
 
-    /// Returns the key prefixes that `node` must confirm as synced before this rollout can
-    /// continue, wrapped in a `Follower`. These are the prefixes that the node syncs to local files
-    /// or programs, and that contain a key which the rollout changes.
+    /// Describes what `node` must confirm before this rollout can continue. The result lists the
+    /// key prefixes that the node syncs to local files or programs, limited to those that contain a
+    /// changed key.
     ///
-    /// If there are none, the result contains the prefix `fallback`, if given. Callers pass a
-    /// `fallback` for a node that was already sent the new values. That node may have stopped
-    /// syncing since, and with no prefix to confirm it would wrongly count as up to date.
+    /// A node that was already sent the new values may have stopped syncing since. With no prefix
+    /// to confirm, it would wrongly count as up to date. For such a node, callers pass the
+    /// rollout's own prefix as `fallback`, which is listed if no other prefix is.
     fn follower(
         &self,
         catalog: &CatalogTables,
@@ -305,10 +313,10 @@ pub(super) fn conflict<'a>(
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Staged {
     pub prefix: Key,
-    /// The time at which the servers buffered the most recent of the log entries that make up this
-    /// bulk write. Despite the field's name, this is not necessarily wall-clock time. It comes from
-    /// [`crate::cluster_settings::System::running_ms`], a clock that normally advances only while the cluster
-    /// is running.
+    /// The time at which the latest part of this bulk write was applied from the Raft log. If the
+    /// next part takes too long to arrive, the write is discarded. Despite the field's name, the
+    /// time comes from [`crate::cluster_settings::System::running_ms`], and must be compared only
+    /// with that clock.
     pub wall_ms: u64,
     /// The encoded size of `edits`, the key writes and deletions that have been buffered so far.
     pub bytes: u64,
@@ -323,22 +331,21 @@ pub struct PushTables {
     pub(super) staged: Table<u64, Staged>,
     /// The running and the most recently ended rollouts, by id.
     pub(super) rollouts: Table<Index, Arc<Rollout>>,
-    /// Old entries are evicted from `rollouts`, and this is the index at which the last evicted one
-    /// ended. Queries of that table report at least this index, so that an eviction cannot make
-    /// their index go backwards.
+    /// The lowest index that a query for rollouts reports. Only a few finished rollouts are kept in
+    /// `rollouts`. When one is removed, this field is set to the log index at which that rollout
+    /// finished, so that the index of a blocking query does not go backwards.
     pub(super) floor: Index,
     /// The key prefixes that each node syncs to local files or programs. Node names are in lower
     /// case.
     pub(super) follows: Table<NodeName, Arc<BTreeSet<Key>>>,
 }
 
-/// One record of `PushTables` in a snapshot. New variants go at the end, because the order is part
-/// of the encoding.
+/// One snapshot record of the tables that track bulk KV writes and their rollout to the nodes. New
+/// variants go at the end, because the order is part of the encoding.
 ///
 /// A `Staged` (a bulk KV write that has only partly arrived) and a `Rollout` can be large, so each
-/// is split into several records. The first field of such a record is the id of the value that it
-/// belongs to: a `u64` for a `Staged`, and an `Index` for a `Rollout`. The `Index` in `Floor` is
-/// not an id, but the value of `PushTables::floor`.
+/// is split into several records. The additional records begin with the id of the write or rollout
+/// that they belong to.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum PushRecord {
     Floor(Index),
@@ -377,8 +384,12 @@ impl PushTables {
         self.follows.remove(&node.folded());
     }
 
-    /// Returns the records for a snapshot. Tables that were never used yield none, because earlier
-    /// versions of Tribune cannot decode these records.
+    /// Returns the snapshot records for the incomplete bulk writes, the rollouts, and the prefixes
+    /// that nodes sync.
+    ///
+    /// If the cluster has never used these features, the result must be empty. Older versions of
+    /// Tribune cannot decode a `PushRecord`, and must still be able to read the snapshot of such a
+    /// cluster.
     pub(crate) fn records(&self) -> impl Iterator<Item = PushRecord> {
         let has_evicted = self.floor.0 > 0;
         let floor = has_evicted.then_some(PushRecord::Floor(self.floor));
@@ -447,8 +458,9 @@ fn staged_records(id: u64, staged: &Staged) -> impl Iterator<Item = PushRecord> 
     head.into_iter().chain(edits)
 }
 
-/// Returns the snapshot records of a rollout: the rollout itself, and then one group of records for
-/// each field that serde skips.
+/// Returns the snapshot records of a rollout. The first record holds the `Rollout` itself, whose
+/// encoding omits the fields `edits`, `critical`, `witnesses` and `scope`. Each item of those
+/// fields follows as a separate record, which keeps every record small.
 fn rollout_records(id: Index, rollout: &Arc<Rollout>) -> [Section<'_, PushRecord>; 5] {
     let edits = rollout
         .edits
@@ -477,9 +489,11 @@ fn rollout_records(id: Index, rollout: &Arc<Rollout>) -> [Section<'_, PushRecord
     ]
 }
 
-/// The start of the error that reports a key that another write has changed.
+/// A staged rollout fails if an unrelated write changes one of its keys while it is running. Its
+/// error message then consists of this text, followed by the name of the key.
 pub(super) const CONFLICT: &str = "another write has changed";
 
-/// The number of instances of each service on a node. Instances are counted instead of listed,
-/// because their ids may change when a program restarts.
+/// The number of instances of each service on a node. A staged rollout compares these numbers over
+/// time, to notice when an instance disappears after the node got new KV values. Instance ids would
+/// not work for that, because they may change when a program restarts.
 pub type Instances = SortedMap<ServiceName, u32>;

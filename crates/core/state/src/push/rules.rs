@@ -12,8 +12,11 @@ use crate::store::Tables;
 use crate::{Index, Key, Refusal};
 
 /// Refuses a bulk write under `prefix` while another change that overlaps the prefix is being
-/// rolled out to the nodes. If `cas` is given, also refuses it if a key under the prefix has
-/// changed after that index. Changes to keys that are in use as locks are ignored.
+/// rolled out to the nodes.
+///
+/// If `cas` is given, also refuses the write if a key under the prefix has changed after that
+/// index. The `cas` check ignores keys that are in use as locks, because a bulk write never
+/// overwrites those.
 pub(crate) fn allow_push(tables: &Tables, prefix: &Key, cas: Option<Index>) -> Result<(), Refusal> {
     let target = KeyOrPrefix::prefix(prefix.clone());
     require_no_rollout(tables, &target)?;
@@ -129,9 +132,9 @@ fn undo_obstacle(
     }
 
     let written_at = rollout.written()?;
-    // The caller wants to reset keys to earlier values, and `difference.before` is the row that
-    // each key would get back. Check whether one of those rows was written by `rollout`, the KV
-    // change that failed.
+    // `rollout` wrote new KV values at the index `written_at`, and then failed. The requested undo
+    // must not bring those bad values back. `difference.before` is the row that the undo would
+    // restore for a key, so look for one that was written at that index.
     let restores_failed_values = differences
         .iter()
         .filter_map(|difference| difference.before.as_ref())
@@ -172,9 +175,9 @@ impl ChangeReason {
     /// Parses the reason text that is stored with a KV write, to find out whether the write rolled
     /// back a failed change. Tribune gives such writes the text from [`undo_reason`].
     ///
-    /// A client can attach the same text to an ordinary write, which is then mistaken for a
-    /// rollback. The only consequence is that the client must pass `-index` to `kv undo` in order
-    /// to revert that write.
+    /// `kv undo` refuses to revert a rollback unless `-index` is given, because that would bring
+    /// the bad values back. A client could attach the same text to an ordinary write, but would
+    /// only cause that refusal for its own write.
     fn decode(reason: &str) -> ChangeReason {
         let Some(id) = reason.strip_prefix(UNDO_REASON_PREFIX) else {
             return ChangeReason::Other;

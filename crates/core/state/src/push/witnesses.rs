@@ -12,11 +12,12 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::ids::NodeName;
 use crate::store::Tables;
 
-/// A staged rollout sends new KV values to one group of nodes after another. This function records
-/// the nodes of the next group, and their services, in `rollout.witnesses`. The rollout fails if a
-/// recorded node or service disappears later.
+/// Records in `rollout.witnesses` which nodes have been sent the rollout's new KV values, and which
+/// services those nodes run. If a recorded node or service disappears later, the new values may
+/// have broken it, so the rollout fails.
 ///
-/// In the rollout's final step, every live node that uses the changed keys is recorded.
+/// In the early steps, only the selected nodes get the values. The final step writes them to the KV
+/// store, so all live nodes that sync a changed key are recorded then.
 pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     let Tables {
         catalog, pushes, ..
@@ -24,9 +25,10 @@ pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     let mut nodes: Vec<NodeName> = rollout.selected().cloned().collect();
     let is_final_step = rollout.written().is_some();
     if is_final_step {
-        // The new KV values have been written to the KV store, so they reach every node that uses
-        // the changed keys. Add all such nodes to `nodes`, unless they are down. `pushes.follows`
-        // lists the key prefixes that each node copies to local files or programs.
+        // The new values have been written to the KV store, so they reach every node that syncs one
+        // of the changed keys. The rollout must therefore watch all of those nodes for failures,
+        // except the ones that are already down. `pushes.follows` lists the key prefixes that each
+        // node syncs.
         let uses_changed_keys = |node: &NodeName| {
             pushes
                 .follows(node)

@@ -33,9 +33,12 @@ const PAUSE_MS_MAX: u64 = 60_000;
 /// A large push (an atomic write of many keys) arrives in several parts, which are stored until the
 /// last one is there. At most this many pushes can be incomplete at the same time.
 const INCOMPLETE_MAX: usize = 64;
-/// Limits the total size of the pushes (atomic writes of many keys) that have only partly arrived.
-/// Four pushes of the maximum size fit. The factor is 6 to leave room for long key names, which
-/// `PUSH_BYTES_MAX` does not count.
+/// A large push (an atomic write of many keys) arrives in several parts, which are stored until the
+/// last one is there. This limits the total size of the stored parts of all pushes.
+///
+/// The size includes key names, whereas `PUSH_BYTES_MAX` counts only the values of a push. The
+/// limit leaves room for four pushes of the maximum size, plus half as much again for their key
+/// names.
 const INCOMPLETE_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
 /// The maximum number of staged rollouts that may run at the same time.
 const RUNNING_MAX: usize = 8;
@@ -69,8 +72,9 @@ pub enum PushCommand {
         edits: Vec<Edit>,
         plan: Option<Arc<RolloutPlan>>,
     },
-    /// Records that one step of a staged rollout has succeeded, so that the rollout can continue.
-    /// Steps are counted from 1.
+    /// A staged rollout gives new KV values to more nodes in each step. This command records that
+    /// step number `step` of the rollout with the id `id` has succeeded, so that the next step can
+    /// begin. Steps are counted from 1.
     Pass { id: Index, step: u64 },
     /// Stops and undoes the staged rollout that is running for `prefix`. If `id` is given, the
     /// rollout must also have that id.
@@ -82,8 +86,9 @@ pub enum PushCommand {
     /// Records, for each listed node, the KV prefixes that the node watches for new values. An
     /// empty set removes the node's record.
     Follow(Vec<(NodeName, BTreeSet<Key>)>),
-    /// Completes a multi-key write as `Finish` does, but with check-and-set: the write is refused
-    /// if any key under `prefix` has changed after the index `cas`.
+    /// The last command of an atomic write of many keys, which applies the whole write. It is the
+    /// check-and-set form of `Finish`: the write is refused if any key under `prefix` has changed
+    /// after the index `cas`.
     FinishIf {
         id: u64,
         prefix: Key,
@@ -147,13 +152,12 @@ pub(crate) fn apply(
     }
 }
 
-/// Applies one command of a bulk KV write, and returns the number of keys to report as written.
+/// Applies one command of a bulk KV write, and returns the number of keys for the client's
+/// response.
 ///
-/// A bulk write can be a staged rollout. Selected nodes then sync the new values to their local
-/// files or programs first, and the KV store is changed only if that succeeds.
-///
-/// - `Finish` and `FinishIf` return the number of keys in the bulk write, even if a staged rollout
-///   will store them only later.
+/// - `Finish` and `FinishIf` submit the complete write, and return the number of keys in it. They
+///   do so even if the values are first tried on a few nodes (a staged rollout), and are stored
+///   only later.
 /// - `Stop` cancels a staged rollout, and returns the number of keys that get their old values
 ///   back.
 /// - All other commands return 0.
@@ -257,8 +261,8 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     let now_ms = tables.system.running_ms();
     let incomplete_pushes = tables.pushes.staged.clone();
     for (id, push) in incomplete_pushes.iter() {
-        // Despite its name, `push.wall_ms` is not necessarily wall-clock time. Like `now_ms`, it
-        // comes from `running_ms()`, so the two can be compared.
+        // Drop this bulk write if too much time has passed since its latest part arrived.
+        // `push.wall_ms` is the time of that part, taken from the same clock as `now_ms`.
         if now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX {
             tables.pushes.staged.remove(id);
         }
@@ -494,15 +498,19 @@ fn begin(
         witnesses: Arc::default(),
         scope,
     };
-    // Start the first step of the new rollout. `advance` needs a mutable author, because it may
-    // replace the author of the current log entry with the author of the rollout. Here both are
-    // `by`, so it is enough to pass a temporary clone.
+    // Start the first step of the rollout that was just built. When `advance` writes the keys, it
+    // overwrites its last argument with the rollout's author, so that the KV history names the user
+    // who started the rollout. `by` already is that author, so a temporary clone is enough here.
     advance(writer, rollout, &mut by.clone());
     Ok(keys)
 }
 
-/// Begins the next step, or ends the rollout after its last one. Returns the number of keys that
-/// were restored because a conflicting write has stopped the rollout.
+/// Moves a staged rollout of new KV values on to its next step, or marks it as completed if the
+/// final step has passed. If an unrelated write has changed one of the rollout's keys before the
+/// final step, the rollout is stopped instead.
+///
+/// Returns the number of keys that were reset to their old values. That is always 0, because a
+/// rollout that is stopped here has not written any key yet.
 fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> usize {
     let has_passed_final_step = rollout.written().is_some();
     if has_passed_final_step {
@@ -547,8 +555,11 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     }
 
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
-        // The old values cannot be restored, because another write has changed one of the keys. If
-        // that conflict is also the `cause` of stopping, mention it only once in the error message.
+        // The rollout is being aborted after it has written its keys. It cannot put their previous
+        // values back, because that would overwrite an unrelated write to one of the keys. Build an
+        // error message that says so.
+        //
+        // If that unrelated write is also the reason for aborting (`cause`), mention it only once.
         // Older versions of Tribune mentioned it twice. The message is part of the replicated
         // state, so keep their wording until the cluster has upgraded to the log format
         // `LEVEL_SAFETY`.
@@ -573,7 +584,9 @@ enum Ending {
     Completed,
     /// The staged rollout was stopped, and the keys have their old values.
     Undone(String),
-    /// The rollout was stopped, but the values that it has written stay.
+    /// The staged rollout was stopped after it had written its new values to the KV store. The old
+    /// values were not put back, because an unrelated write has since changed one of the keys. The
+    /// field is the error message.
     NotUndone(String),
 }
 
@@ -598,9 +611,10 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
     rollout.critical = Arc::default();
     rollout.witnesses = Arc::default();
     put(writer, rollout);
-    // `put` has just stored `rollout` with its error message, which may quote KV values. A key can
-    // be configured to keep no history, and then its old values must not be stored anywhere. Erase
-    // the message if it might quote such a key.
+    // If this rollout failed on a node, `put` has just stored that node's error message. The
+    // message can include the output of a program that read the KV values, and so may quote them.
+    // Values of keys whose history is turned off must not be kept, so erase the message if it might
+    // quote one.
     errors::purge(writer.tables, None);
     evict_oldest_ended(writer.tables);
 }
@@ -637,9 +651,10 @@ fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
             .follows
             .values()
             .flat_map(|prefixes| prefixes.iter());
-        // Among the prefixes that nodes watch, find the shortest one with which the prefix `scope`
-        // starts. All matches are prefixes of the same string, so the shortest sorts first and
-        // `min` finds it.
+        // `scope` is the key prefix that a caller must be allowed to read in order to see the
+        // rollout's error message. A node's message can quote any key that the node watches, so
+        // widen `scope` to the widest watched prefix that contains it. The widest prefix is the
+        // shortest, and `min` finds it because a prefix sorts before its extensions.
         let shortest = watched_prefixes
             .filter(|prefix| scope.0.starts_with(&prefix.0))
             .min();

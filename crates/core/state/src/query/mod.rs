@@ -155,8 +155,9 @@ pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change
     /// unless this index changes too.
     pub answer: Index,
-    /// The index of the last change that should wake a blocking query. It is at most `self.answer`,
-    /// the index that is reported to the client.
+    /// The index of the last change that should wake a blocking query. It can be lower than
+    /// `self.answer`, because for some queries that index also rises when rows outside the result
+    /// change.
     pub change: Index,
 }
 
@@ -233,7 +234,7 @@ pub enum Body {
     Entries(Vec<std::sync::Arc<EntryRow>>),
     /// The CA root certificates that the service mesh trusts.
     Trust(mesh_ca::Trust),
-    /// The changes for another datacenter to copy, or `None` until all servers are new enough to
-    /// record the origin and version of rows.
+    /// The changed rows, for another datacenter that replicates from this one. This is `None` while
+    /// some server of this cluster runs a version of Tribune that is too old to support this query.
     Copies(Option<Box<SourceChanges>>),
 }

@@ -41,8 +41,9 @@ use crate::txn::{TxnOutcome, TxnQuery};
 /// A query whose answer has rows of the type `T`.
 #[derive(Clone, Debug)]
 pub struct TypedQuery<T, Q> {
-    /// The query to run. `Q` is normally `Query`. For catalog reads it is `Catalog`, the part of a
-    /// query that says which nodes, services or checks to return.
+    /// The query to run. `Q` is normally `Query`. Catalog reads use `Catalog` instead, which only
+    /// says which nodes, services or checks to return. The caller adds the request's filters and
+    /// sort order to turn it into a full `Query`.
     pub query: Q,
     /// Extracts the rows from an answer. It returns `None` for the answer to a different query.
     pub rows: fn(&Body) -> Option<&T>,
@@ -78,7 +79,8 @@ macro_rules! queries {
     )*};
 }
 
-// Queries whose result is directly in a variant of `Body`.
+// Constructors for miscellaneous queries. Each of these has its own variant of `Body` for its
+// result, whereas the groups further down share a variant such as `Body::Kv`.
 queries! { Query: body => body;
     sessions(which: SessionQuery) = Query::Session(which) => Body::Session: Vec<Arc<SessionRow>>;
     coordinates(which: CoordinateQuery) = Query::Coordinate(which)
@@ -141,7 +143,8 @@ queries! { Query: Body::History(body) => body;
     history_rules() = HistoryQuery::Rules.into() => HistoryBody::Rules: Vec<(Rule, u64)>;
 }
 
-// Reads about the delivery of KV changes to nodes, at once or in the steps of a rollout.
+// Constructors for the queries about bulk writes of KV keys, and about the nodes that sync keys to
+// local files or programs.
 queries! { Query: Body::Push(body) => body;
     rollouts(prefix: Key) = PushQuery::Rollouts(prefix).into()
         => PushBody::Rollouts: Vec<Arc<Rollout>>;
@@ -157,7 +160,9 @@ queries! { Query: Body::Push(body) => body;
         => PushBody::Followers: Vec<Follower>;
 }
 
-// Reads of the catalog. Each only selects rows, so that the caller can still add filters.
+// Constructors for catalog queries. Each returns a `Catalog`, which only says which nodes, services
+// or checks to read. The caller adds the request's filters and sort order to turn it into a full
+// `Query`.
 queries! { Catalog: Body::Catalog(body) => body;
     nodes() = Catalog::Nodes => CatalogBody::Nodes: Vec<Arc<NodeRow>>;
     node(name: NodeName) = Catalog::Node(name) => CatalogBody::Node: NodeServices;

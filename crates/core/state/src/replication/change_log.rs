@@ -16,8 +16,9 @@ pub(super) struct ChangeLog {
     /// `rows` lists every row that has changed after the index `floor`. Older changes may be
     /// missing.
     pub floor: Index,
-    /// The index of the last change that this datacenter has made while it was the authority for
-    /// these rows, and was not replicating them from another datacenter.
+    /// The log index of the latest write that originated in this datacenter, for the kind of data
+    /// that this log covers, such as ACL objects. Changes that were replicated from another
+    /// datacenter do not raise it.
     pub last: Index,
 }
 
@@ -39,7 +40,9 @@ pub(super) struct RecentRows {
 }
 
 impl RecentRows {
-    /// Adds a row. If that evicts the oldest row, returns the index of the evicted row.
+    /// Records that the row `id` changed at the log index `index`. The set holds at most `ROWS_MAX`
+    /// rows, so this may evict the row with the oldest change. In that case, returns the log index
+    /// of that change.
     pub fn add(&mut self, id: RowId, index: Index) -> Option<Index> {
         self.remove(&id);
         self.by_id.insert(id.clone(), index);

@@ -71,9 +71,9 @@ impl Epochs {
         present_era == Some(position.era()) && self.write_at(position.index) == position
     }
 
-    /// Each election, restore or recovery begins a range of the log with a new id (an epoch). This
-    /// returns the ids of the ranges that did not begin with an election: the cluster's very first
-    /// range, and one for each restore or recovery.
+    /// Returns one id for each era of this cluster's log, oldest first. An era begins when the
+    /// cluster is created, restored from a backup or recovered. Other datacenters use these ids to
+    /// recognize this cluster's own writes, and to notice that it has been restored.
     pub(super) fn first_of_each_era(&self) -> Vec<u64> {
         let mut epochs: Vec<u64> = self.0.iter().map(|start| start.epoch).collect();
         epochs.dedup_by_key(|epoch| Era::of(*epoch));
@@ -84,11 +84,12 @@ impl Epochs {
         self.0.iter().any(|start| start.era() == era)
     }
 
-    /// Returns a version vector of this datacenter's own writes up to the index `last`.
+    /// Returns a version vector of this datacenter's own writes up to the index `last`. The vector
+    /// has one entry for each Raft leader, with the highest index that the leader wrote.
     ///
-    /// The vector has one entry for each Raft leader, but leaders that were elected after `last`
-    /// are left out. Otherwise, two datacenters that have replicated the same writes could receive
-    /// different vectors.
+    /// Leaders that were elected after `last` are left out, because they made none of those writes.
+    /// If they were included, a datacenter that fetched the vector before an election would seem to
+    /// be missing writes, compared with one that fetched it afterwards.
     pub(super) fn knowledge(&self, last: Index) -> VersionVector {
         // `self.0` holds only the first index of each range of the log. Compute the last index of
         // each range too. A range ends just before the next one starts, and the newest range ends
@@ -103,12 +104,12 @@ impl Epochs {
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(end_indexes) {
             // The log is divided into epochs, each of which begins with an election, a restore or a
-            // recovery. `vector` maps each epoch's id to its last index, capped at the log index
-            // `last`.
+            // recovery. `vector` maps each epoch's id to its last index, capped at `last`.
             //
-            // Leave out the epochs that begin after `last`, except for the first epoch after a
-            // restore or recovery (`begins_era`). Other datacenters need that epoch's id to
-            // recognize that they share a history with this one.
+            // An epoch that begins after `last` contains none of the requested writes, so it is
+            // normally left out. But always include an epoch that a restore or recovery began
+            // (`begins_era`). Two datacenters recognize each other as related by finding such an id
+            // in both of their vectors, even if nothing has been written under it yet.
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
                 vector.0.insert(start.epoch, end.min(last));
@@ -118,21 +119,22 @@ impl Epochs {
         vector
     }
 
-    /// Records that a new leader's log entries begin at `first_index`, and gives them a random id.
+    /// Records that a new leader's log entries begin at `first_index`, and gives that range of the
+    /// log a random id. If the cluster later loses writes and reuses their indexes, other
+    /// datacenters can tell the new writes from the lost ones by this id.
     ///
-    /// Only the last `LEADER_EPOCHS_MAX` leaders keep their own id. The entries of older leaders
-    /// get a shared id, to save space.
+    /// To save space, only the last `LEADER_EPOCHS_MAX` leaders keep separate ids. The ranges of
+    /// all earlier leaders are merged.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
-            // `self.0` lists the ids with which leaders tag their writes for replication between
-            // datacenters. It stays empty until all servers support that tagging. Until then, there
-            // is nothing to record for a new leader.
+            // The list is empty until all servers support tracking writes for replication between
+            // datacenters. `begin_tracking` then adds the first element. Before that, elections
+            // need not be recorded.
             return;
         };
-        // `self.0` lists the epochs (the stretches of the log between elections, restores and
-        // recoveries), sorted by their first index. The new leader chose `first_index` when it
-        // proposed its epoch, and an epoch with a higher first index may have been added since. Use
-        // the higher of the two indexes, so that the list stays sorted.
+        // `self.0` holds the first index of each range of the log, and must stay sorted. A restore
+        // may have added a range between the time when the new leader chose `first_index` and now.
+        // So do not let the leader's range begin before the newest existing range, `present`.
         self.begin(
             present.era().leader_epoch(random),
             first_index.max(present.index),
@@ -145,11 +147,11 @@ impl Epochs {
         }
     }
 
-    /// Each Raft leader tags its writes with a random id. Returns that id and the first log index
-    /// for each recent leader, oldest first.
+    /// Returns the id and the first log index of each range of the log that a single Raft leader
+    /// wrote after an election, oldest first.
     ///
-    /// To save space, the ids of older leaders have been replaced with one common id. Those leaders
-    /// are not returned.
+    /// Only the most recent leaders have a range of their own, because the ranges of earlier
+    /// leaders are merged to save space. Merged ranges are not returned.
     fn leader_epochs(&self) -> Vec<EpochIndex> {
         let mut leader_epochs = Vec::new();
         for (previous, start) in self.0.iter().zip(self.0.iter().skip(1)) {
@@ -162,19 +164,18 @@ impl Epochs {
         leader_epochs
     }
 
-    /// Saves space by forgetting the id of `oldest`, the epoch (stretch of the log) that one former
-    /// Raft leader wrote.
+    /// Saves space by merging `oldest`, the range of the log that one former Raft leader wrote,
+    /// with the ranges that were merged before.
     ///
-    /// Each epoch has a random id, by which other datacenters identify its writes. This function
-    /// replaces that id with one that all forgotten epochs share, as long as no restore or recovery
-    /// lies between them.
+    /// The range loses its own random id, and gets the id that is reserved for merged ranges. There
+    /// is one such id for each era, which is the period from one restore or recovery to the next.
     fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();
         }
-        // `self.0` holds the id and the first index of each stretch of the log. Two neighbouring
-        // stretches may have the same id after the assignment above. Merge them by keeping only the
-        // earlier element.
+        // `self.0` holds the id and the first index of each range of the log. The range `oldest`
+        // has just been given a shared id, which the range before it may have too. Join the two
+        // ranges by keeping only the earlier element.
         self.0.dedup_by_key(|start| start.epoch);
     }
 }

@@ -28,8 +28,10 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
 
     match command {
         Command::Acl(AclCommand::BuiltIn(row)) if row.is_global() => {
-            // A secondary datacenter normally may not write global ACL objects. It may create the
-            // predefined ones, but only until its ACL system is initialised.
+            // A secondary datacenter normally may not write global ACL objects, because it
+            // replicates them from the primary. But a new secondary must create the built-in
+            // objects, such as the anonymous token, to initialise its ACL system. So allow that
+            // until the initialisation is done.
             if !tables.acl.is_initialized() {
                 return None;
             }
@@ -96,18 +98,20 @@ fn refuse_key_write(tables: &Tables, command: &Command) -> Option<Outcome> {
     None
 }
 
-/// Returns a refusal if `command` is an `Adopt` for a row that this datacenter replicates from
-/// another one. `Adopt` stores rows as local writes, so only the datacenter that is the authority
-/// for those rows may apply it.
+/// Refuses an `Adopt` command if one of its rows is replicated from another datacenter.
+///
+/// `Adopt` resolves a replication conflict in favour of a secondary datacenter, by writing the
+/// secondary's rows in the datacenter that they are replicated from. It must therefore not be
+/// applied in a datacenter that only holds replicas of those rows.
 fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome> {
     let CopyCommand::Adopt { put, delete } = command else {
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    // `Adopt` stores rows as this datacenter's own writes, so refuse it if any of its rows is
-    // replicated from another datacenter. Refuse it even if that datacenter runs an older version
-    // of Tribune. Replication from an older version stores rows with ordinary writes, which must
-    // therefore stay allowed, but it never uses `Adopt`.
+    // Look for a row of this command that is replicated from another datacenter, and refuse the
+    // command if there is one. Search all of `copies.streams`, and not only the streams whose rows
+    // are read-only for clients. Replication itself never uses `Adopt`, so refusing it cannot
+    // disturb any stream.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
@@ -120,8 +124,9 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
 /// Returns a refusal if `command` would change keys under `prefix`. Those keys are read-only,
 /// because they are replicated from the datacenter `source`.
 ///
-/// As an exception, deleting a key is allowed if `source` never had it. `is_only_here` returns true
-/// for those keys.
+/// The prefix can also hold leftover local keys that `source` never had, for example from before
+/// replication was set up. Clients may delete those keys in order to clean up. `is_only_here`
+/// returns true for them.
 pub fn refuse_copied_keys(
     kv: &KvTables,
     command: &Command,
@@ -214,14 +219,16 @@ impl CopiedPrefix<'_> {
     /// Those keys may be deleted. If `tree` contains any other key under `self.prefix`, the whole
     /// delete is refused.
     fn may_delete_overlapping_tree(&self, kv: &KvTables, tree: &Key) -> bool {
-        // Of two overlapping prefixes, the longer one sorts last.
+        // Only the keys that are under both `tree` and `self.prefix` matter here. One of these
+        // prefixes starts with the other, so those are the keys under the longer one. `max` finds
+        // the longer prefix, because it sorts last.
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // The keys under `self.prefix` are read-only, because they are replicated from another
-        // datacenter. If the prefix to delete, `tree`, starts with `self.prefix` and matches no
-        // key, refuse the delete although it would change nothing. Deleting a single missing key
-        // under `self.prefix` is refused too.
+        // The keys under `self.prefix` are replicated from another datacenter, so a delete inside
+        // that prefix is allowed only for removing leftover local keys. If `tree` matches no key,
+        // there is no leftover to remove, and the delete is refused like any other write there.
+        // This needs its own test, because `all` returns true for an empty iterator.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

@@ -71,10 +71,10 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     // incomplete.
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let recent_changes = &mut copies.lines.of_mut(RowFamily::Entries).log;
-    // `recent_changes` lists the configuration entries that have changed after the log index
-    // `floor`. Raise `floor` to the current index. Every secondary datacenter is then too far
-    // behind to use the list, and must fetch all configuration entries, which is how it learns of
-    // the deleted intention.
+    // `recent_changes` lists only whole configuration entries, so it cannot report the deletion of
+    // a single intention that no entry here contains. Secondary datacenters receive such deletions
+    // only when they fetch all entries. They do that if they have not reached the index `floor`, so
+    // raise `floor` to the current index.
     recent_changes.floor = writer.index;
     // `last` is the log index of the latest change to configuration entries, and is reported to the
     // datacenters that replicate them. This function has just recorded the deletion of an
@@ -98,12 +98,12 @@ pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
     }
 }
 
-/// Clears the list of recently deleted intentions after a backup has been restored.
+/// Clears the list of recently deleted intentions after a backup has been restored, because the log
+/// indexes in that list refer to the state before the restore.
 ///
-/// If `repeats_deletions` is true, each of those intentions is then put on the list again, as
-/// deleted at the current index, unless the backup has brought it back. This tells the secondary
-/// datacenters about the deletion once more. A secondary that missed the original deletion would
-/// keep the intention without that.
+/// A secondary datacenter that has missed one of those deletions would keep the intention. So a
+/// primary datacenter passes true for `repeats_deletions`. Each intention is then listed again as
+/// deleted at the current index, unless the backup has brought it back.
 pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
     let in_backup = recreated_intentions(writer);
     let deleted = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);

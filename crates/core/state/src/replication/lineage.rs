@@ -36,12 +36,11 @@ impl EpochIndex {
     }
 }
 
-/// Each Raft leader tags its writes with a 64-bit id, called an epoch id. This mask selects the low
-/// 32 bits of that id, called the era. They stay the same from leader to leader, and change only
-/// when the cluster is restored or recovered.
+/// Datacenters identify a write by its log index and by a 64-bit epoch id, which changes with each
+/// Raft leader. This mask selects the low 32 bits of that id, called the era.
 ///
-/// The high 32 bits are random for each leader. Once a leader is old enough, its high bits are set
-/// to all ones. All old leaders of an era then have the same id, and need only one record.
+/// The era stays the same from leader to leader, and changes only when the cluster is restored or
+/// recovered. The high 32 bits tell the leaders of one era apart.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// A period in a cluster's history. It begins when the cluster is created, restored from a backup
@@ -64,8 +63,11 @@ impl Era {
         high_bits_all_ones | self.0
     }
 
-    /// Builds the random id with which a new Raft leader tags its writes. The highest bit is zero,
-    /// so the id cannot collide with the one that is reserved for old leaders (`folded_epoch`).
+    /// Builds the id by which other datacenters identify the writes of a new Raft leader. Its low
+    /// 32 bits are this era, and its high 32 bits come from `random`.
+    ///
+    /// The highest bit is always zero. An id whose high bits are all ones is reserved:
+    /// `folded_epoch` uses it for the merged records of many former leaders.
     pub(super) fn leader_epoch(self, random: u64) -> u64 {
         let without_highest_bit = random >> 1;
         (without_highest_bit & !ERA_MASK) | self.0
@@ -79,13 +81,14 @@ pub struct RowVersion {
     pub created: EpochIndex,
     /// The most recent write to the row.
     pub changed: EpochIndex,
-    /// A random number that is set when a datacenter rejects a replicated write and keeps its own
-    /// row. It is zero if that has never happened. Later versions of the row inherit it.
+    /// A random number that a datacenter sets when it rejects a replicated write to this row, and
+    /// keeps its own content. It is zero if that has never happened. Later versions of the row
+    /// inherit it.
     ///
-    /// The rejecting datacenter still lists the write in its version vector, as if it had applied
-    /// it. Another datacenter could conclude that the kept row is newer than that write and builds
-    /// on it. This number prevents that: `is_other_branch` in the crate `federation` sees that the
-    /// two datacenters' versions of the row have different numbers.
+    /// A version vector lists every write that a datacenter has received, even a rejected one. So
+    /// the vector alone would suggest that the kept row is a successor of the rejected write, and
+    /// other datacenters would overwrite their rows with it. A different `branch` tells them that
+    /// the rows conflict instead.
     pub branch: u64,
 }
 
@@ -100,25 +103,30 @@ impl VersionVector {
     /// True if this version vector includes `write`.
     ///
     /// A write is identified by its index and by the random id of the Raft leader that made it. To
-    /// save space, only recent leaders keep their own id, and earlier leaders share the id
-    /// `folded_epoch`. So `write` and this vector may name the same leader by different ids, which
-    /// this function allows for.
+    /// save space, the ids of all but the most recent leaders are replaced with one shared id,
+    /// `folded_epoch`. If `write` or this vector uses the shared id, the exact leader is unknown,
+    /// and only the indexes are compared.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // `write` is so old that it does not name the Raft leader that made it, but only its
-            // era (the period between two restores or recoveries). So treat `write` as seen if this
-            // version vector has reached its index under any leader of that era. This can wrongly
-            // return true if the write was lost and its index was reused. ADR 34 accepts that risk
-            // for such old writes.
+            // To save space, a cluster eventually forgets which of its former Raft leaders made
+            // which write. That has happened to `write`, so only its index and its era (the period
+            // between two restores or recoveries) are known. Treat it as included if this version
+            // vector has reached that index under any leader of the same era.
+            //
+            // This can wrongly return true if the write was lost and its index was reused. ADR 34
+            // accepts that risk for such old writes.
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
         // Check whether this version vector has reached the write's index under the id of the Raft
-        // leader that made the write. After enough further elections, a leader's id is replaced
-        // with the shared id `folded_epoch` to save space, so check that id too. Do not check the
-        // ids of other leaders, because those leaders may have lost the write and reused its index.
+        // leader that made the write. The entry of a different leader would prove nothing, because
+        // that leader may have lost the write and reused its index.
+        //
+        // To save space, the entries of very old leaders are merged under the id `folded_epoch`.
+        // The write's leader may be one of them, so check that entry too. A lost write can go
+        // unnoticed there, which ADR 34 accepts for such old writes.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 
@@ -166,12 +174,13 @@ impl Lineage {
             .any(|(scope, vector)| scope.has(id) && vector.has(write))
     }
 
-    /// Finds the writes that the version vectors in `self` include and those in `other` do not.
-    /// Returns their epoch ids, which identify the Raft leaders that made them.
+    /// Finds the writes that the datacenter described by `self` has seen, and the one described by
+    /// `other` has not. Returns the ids of the Raft leaders that made those writes.
     ///
-    /// A write counts as included in `other` if any of its vectors has it, whichever set of rows
-    /// that vector is for. So first limit `self` and `other` to the same rows, for example with
-    /// `within`.
+    /// A `Lineage` has a separate version vector for each set of rows, such as the ACL objects or
+    /// one key prefix. This function does not keep those sets apart, so a vector for one set could
+    /// hide a write that is missing from another. To avoid that, first limit both arguments to the
+    /// same set with `within`.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let last_writes = self.0.values().flat_map(VersionVector::last_writes);
         last_writes
@@ -180,10 +189,11 @@ impl Lineage {
     }
 
     /// True if the two datacenters that `self` and `other` describe belong to one federation. That
-    /// is the case if there is a cluster from which both have seen writes.
+    /// is the case if both have seen writes from the same era, which is one cluster's history
+    /// between two restores or recoveries.
     ///
-    /// Those writes must come from the same period of that cluster's history. Writes from before
-    /// and after a restore or recovery are treated as if they came from two different clusters.
+    /// A restored datacenter stays related to its federation, because a backup includes the eras
+    /// that the datacenter had seen.
     pub fn is_related_to(&self, other: &Lineage) -> bool {
         let other_eras = other.eras();
         self.eras().iter().any(|era| other_eras.contains(era))
@@ -201,10 +211,10 @@ impl Lineage {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
         };
-        // There are two version vectors for ACL data. The one for `CopyScope::Policies` records the
-        // replication of policies and roles alone. The one for `CopyScope::Access` records
-        // replication that included tokens too. If the first has a write that the second lacks,
-        // tokens were skipped.
+        // While token replication is off, this datacenter records its progress only in the version
+        // vector for `CopyScope::Policies`. The vector for `CopyScope::Access` advances only when
+        // tokens are replicated too. So if the `Policies` vector is ahead, this datacenter may be
+        // missing changes to tokens.
         let with_tokens = self.0.get(&CopyScope::Access);
         policies
             .last_writes()
@@ -231,7 +241,8 @@ impl Lineage {
         }
     }
 
-    /// Adds the writes in `more` to the version vector for the data in `scope`.
+    /// Records that the writes in the version vector `more` have been seen. `scope` is the set of
+    /// rows to which this applies, such as the ACL objects or the keys under one prefix.
     pub(super) fn learn(&mut self, scope: CopyScope, more: &VersionVector) {
         for (epoch, index) in &more.0 {
             let vector = self.0.entry(scope.clone()).or_default();
@@ -240,11 +251,12 @@ impl Lineage {
         }
     }
 
-    /// Removes redundant entries from the version vectors.
+    /// Shrinks the version vectors, which record the highest log index that was seen from each Raft
+    /// leader of each datacenter.
     ///
-    /// A vector has an entry for each recent Raft leader, with the highest log index seen from that
-    /// leader. It has one more entry that stands for all older leaders together. Once that combined
-    /// entry has reached the index in a leader's own entry, the leader's entry is removed.
+    /// A datacenter eventually merges the log ranges of its old leaders into one range with a
+    /// shared id. Once a vector has an entry for that merged range, the separate entries of the
+    /// leaders within the range are redundant. This function removes them.
     pub(super) fn forget_folded_epochs(&mut self) {
         for vector in self.0.values_mut() {
             vector.forget_folded_epochs();

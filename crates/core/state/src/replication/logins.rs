@@ -21,22 +21,30 @@ use crate::level::LEVEL_EXPIRY;
 use crate::store::Writer;
 use crate::table::Table;
 
-/// A datacenter remembers the deletion of this many auth methods, and forgets the oldest first.
+/// The maximum number of deleted auth methods that a datacenter remembers. The oldest is forgotten
+/// first. They are remembered so that a token from a deleted method is still revoked if replication
+/// delivers it later.
 pub const DELETED_METHODS_MAX: usize = 1024;
 
-/// True if the global token `token` was issued by an auth method of this datacenter. Also true if
-/// it is unknown which datacenter issued the token.
+/// True if the global token `token` was issued by an auth method of this datacenter. Deleting an
+/// auth method revokes only those tokens.
+///
+/// The issuer can be unknown, for example after an operator has copied the token from a secondary
+/// datacenter to the primary. The result is then true as well, because revoking a token needlessly
+/// is safer than leaving it valid.
 fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     let created = token.version.created;
-    // If it is unknown which datacenter issued `token`, assume that this one did.
+    // The issuer of `token` is unknown, so treat this datacenter as the issuer. Otherwise no
+    // datacenter would revoke the token when its auth method is deleted.
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // `created` identifies the write that created the token. If that write was made in the primary
-    // datacenter's log, the token was not issued here, so return false. Check this before looking
-    // for the write in this datacenter's own history. A secondary that was restored from the
-    // primary's backup has inherited the primary's history, and would mistake the primary's writes
-    // for its own.
+    // `created` identifies the write that created the token. Its era is a random id for a period in
+    // one cluster's log, so it shows which datacenter made the write.
+    //
+    // Compare it with the primary's current era first, and only then with this datacenter's own
+    // eras. A secondary that was restored from the primary's backup lists the primary's eras among
+    // its own, and would otherwise take the primary's tokens for its own.
     let acl_replication = copies.streams.get(&CopyScope::Access);
     let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
     if position_in_primary.is_some_and(|position| position.era() == created.era()) {
@@ -56,8 +64,9 @@ pub fn issued_tokens(copies: &CopyTables, acl: &AclTables, method: &str) -> Vec<
         .collect()
 }
 
-/// True for a global token whose auth method this datacenter has deleted since the login. A method
-/// that was created again with the same name is another method.
+/// True if the global token `token` came from a login to one of this datacenter's auth methods, and
+/// that method has since been deleted. Such a token must be revoked. Creating a new method with the
+/// same name does not change the result.
 pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     let CopiedRow::Acl(row) = &token.row else {
         return false;
@@ -71,10 +80,10 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     // Find out whether the token was issued before its auth method was deleted. If it was issued
     // later, it comes from a new method with the same name, and is valid.
     //
-    // The timestamps can mislead, because the leader's wall clock may have been ahead when the
-    // token was issued. But deleting the method revoked all tokens that it had issued until then.
-    // So a token that this datacenter has revoked counts as issued before the deletion, whatever
-    // its timestamp says.
+    // Comparing timestamps can fail, because the leader's clock may have been ahead when the token
+    // was issued. So also ask whether this datacenter has revoked the token before, as deleting the
+    // method would have done. Replication from the primary can deliver a revoked token again, and
+    // it must stay revoked whatever its timestamp says.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
     predates_deletion && was_issued_here(copies, token)
@@ -105,8 +114,9 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
 ///
 /// Returns the accessor ids of those tokens. The caller must delete them locally.
 pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<String> {
-    // `guarded` returns `Some` only if this datacenter holds read-only replicas of the primary
-    // datacenter's ACL objects.
+    // Only a secondary datacenter has to ask the primary to revoke tokens, because the primary
+    // deletes its tokens directly. `guarded` identifies a secondary: it returns `Some` if the ACL
+    // objects here are read-only replicas.
     let is_secondary = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     if !is_secondary || ignores_deleted_methods(writer) {
         return Vec::new();
@@ -117,10 +127,10 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
         if let RowId::Acl(_, accessor) = &id {
             accessors.push(accessor.clone());
         }
-        // The primary datacenter must delete this token too. To remember that, record a difference
-        // between the two datacenters: once the token is deleted here, it exists only in the
-        // primary (`OnlyThere`). This record later causes a request to the primary to delete the
-        // token.
+        // `token` was issued by the deleted auth method. The caller deletes it here, but the
+        // primary datacenter must delete it too. So record a conflict of the kind `OnlyThere`,
+        // which says that the token exists only in the primary. This datacenter's leader looks for
+        // such conflicts, and keeps asking the primary to delete their tokens.
         let conflict = Conflict {
             kind: ConflictKind::OnlyThere,
             other: Some(token),
@@ -153,14 +163,15 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
     deleted.insert(method, now_ms);
 }
 
-/// Call this after the primary datacenter has taken over `row` from a secondary datacenter. It does
-/// nothing unless `row` is a global token from a login with an auth method.
+/// Call this after an operator has resolved a replication conflict by copying `row` from a
+/// secondary datacenter into the primary. It does nothing unless `row` is a global token from a
+/// login with an auth method.
 ///
-/// When a datacenter deletes an auth method, it revokes only the tokens from logins in that
-/// datacenter. It recognizes those tokens by where they were first written. The primary has just
-/// written `row`, so the login would seem to have happened there, and the datacenter of the real
-/// login could not revoke the token. So this function records the token's origin as unknown, which
-/// lets every datacenter revoke it.
+/// When a datacenter deletes an auth method, it revokes only the tokens that were first written in
+/// that datacenter. The primary has just written `row`, so the datacenter of the real login would
+/// not recognize the token any more. This function therefore records the token's origin as unknown.
+/// Deleting an auth method of that name in any datacenter then revokes the token, which is safer
+/// than never revoking it.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -174,8 +185,8 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
             index,
         },
         changed: copies.own_write(RowFamily::Access, index),
-        // `branch` marks a version of a row that a datacenter has kept in spite of a conflicting
-        // write from another datacenter. No write is rejected here, so use 0, which means no mark.
+        // A nonzero `branch` tells other datacenters that this row was kept in spite of a
+        // conflicting write. That is not the case here, so use 0.
         branch: 0,
     };
     copies.versions.insert(row.id(), (version, index));
@@ -202,11 +213,10 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
-            // `versions` records which writes created and last changed the token, together with the
-            // log index at which that record was made. If the token's create or modify index is
-            // higher than the record's index, readers of `versions` assume that a later local write
-            // has superseded the record. So store the record with an index that is at least as high
-            // as both.
+            // Store the token's version, which names the datacenter that issued it, together with a
+            // log index. `with_version` takes a row whose create or modify index is above that
+            // index to have been rewritten locally, and then disregards the stored version. So use
+            // the higher of the restored token's two indexes.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

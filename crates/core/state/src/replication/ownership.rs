@@ -22,9 +22,10 @@ pub struct Ownership {
     /// edits of the setting. An unchanged setting is ignored, so an outdated configuration file
     /// cannot undo the promotion of another datacenter to primary.
     pub configured: String,
-    /// The total number of promotions, of any datacenter to primary, at the time when the
-    /// `primary_datacenter` setting last took effect. Comparing it with `Claim::term`, the current
-    /// total, shows whether there has been a promotion since.
+    /// How many times a datacenter had been promoted to primary when the servers last adopted a new
+    /// value of the `primary_datacenter` setting. Comparing this with the current count,
+    /// `Claim::term`, shows how many promotions have happened since. That helps to recognize an
+    /// outdated setting, which must not undo a promotion.
     pub configured_in: u64,
     /// True if this cluster has been promoted to primary, or was the primary when another
     /// datacenter was promoted.
@@ -48,8 +49,9 @@ pub struct Claim {
     pub primary: String,
     /// The datacenters that have been the primary in the past, before `primary` took that role.
     pub former: BTreeSet<String>,
-    /// The accessor id of an ACL token for replicating from the new primary. A datacenter uses this
-    /// token if it has no replication token configured.
+    /// The accessor id of an ACL token that may replicate from the promoted datacenter, `primary`.
+    /// A datacenter that has no replication token configured looks up this token's secret in its
+    /// own ACL tables, and replicates with that.
     pub token: Option<String>,
     /// Proof that this announcement is genuine. Each element is a hash of the announcement together
     /// with the secret of one ACL token that the new primary knows. Another datacenter accepts the

@@ -50,16 +50,19 @@ pub struct SourceHead {
     pub position: EpochIndex,
     /// Version vectors that summarize which writes the sender of this reply has made or replicated.
     pub lineage: Lineage,
-    /// Random ids for the periods in the history of the cluster that sent this reply, oldest first.
-    /// The first period began when the cluster was created, and each restore or recovery begins
-    /// another.
+    /// One random id for each period in the history of the cluster that sent this reply, oldest
+    /// first. The first period began when the cluster was created, and each restore or recovery
+    /// begins another.
     ///
-    /// The field `lineage` contains such ids too, but it also has one for each election, and those
-    /// of other datacenters.
+    /// The receiver uses these ids to tell which writes originated in the sending cluster, and
+    /// whether that cluster has ever been restored.
     pub epochs: Vec<u64>,
     /// Ids that identify the cluster that sent this reply, such as its cluster id or the ids of its
-    /// CA roots. Older versions of Tribune used these ids to recognize the cluster that they
-    /// replicated from.
+    /// CA roots.
+    ///
+    /// Older versions of Tribune stored only these ids about the cluster that they replicated from.
+    /// After an upgrade, the receiver compares the stored ids with this list, to check that it is
+    /// still replicating from the same cluster.
     pub origins: Vec<String>,
     /// The datacenters from which the answering datacenter itself replicates some of the requested
     /// data, directly or through others.
@@ -103,13 +106,13 @@ pub struct SourceChanges {
     /// A row is listed even if it did not exist there when a client asked to delete it. The
     /// datacenter that receives this reply may still have that row, and must delete it.
     pub deleted: Vec<(RowId, EpochIndex)>,
-    /// The intentions that were deleted recently, if the answering datacenter counts the deletion
-    /// as its own. This list is filled only if `is_complete` is true.
+    /// The intentions that were recently deleted in the answering datacenter, each with the write
+    /// that deleted it. This list is filled only if `is_complete` is true.
     ///
-    /// An intention may exist only in the datacenter that receives this reply. Deleting that
-    /// intention in the answering datacenter changes no configuration entry, so only this list can
-    /// report the deletion. To get the list delivered, the answering datacenter sends all rows in
-    /// its next reply.
+    /// The changed rows alone cannot report every deletion. For example, the answering datacenter
+    /// may have lost an intention in a restore, while the receiver still has it. If a client then
+    /// deletes that intention, no row changes in the answering datacenter, and the receiver learns
+    /// of the deletion only from this list.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     /// The keys and prefixes whose old values were recently purged, each with the purging write.
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,

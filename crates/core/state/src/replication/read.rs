@@ -126,17 +126,18 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let tables = view.copies();
     let family = scope.family();
     let line = tables.lines.of(family);
-    // The datacenter that replicates from this one is told the index of our latest write. Use the
-    // last write to the requested kind of rows, and not the last log entry.
+    // Tell the datacenter that replicates from this one the index of our latest write. Use the last
+    // write to the requested kind of rows, and not the last log entry.
     //
-    // Datacenters identify a write by its index and by a random id that each new Raft leader picks.
-    // The last log entry may be a new leader's empty entry, whose id changes when the following
-    // `BeginEpoch` command is applied. Reporting that entry could give one index two different ids.
+    // Datacenters identify a write by its index and by a random id of the Raft leader that made it.
+    // A new leader first appends an empty entry, and announces its id only in a later entry. Until
+    // then, the empty entry appears to belong to the previous leader. Reporting it could therefore
+    // give one index two different ids.
     let last_write = match family {
-        // Find the index of the latest write to KV keys. `line.log.last` does not track those
-        // writes, so the KV table must be consulted too. Erasing old values from the KV history
-        // (`erased_at`) also counts as a write, because other datacenters must replicate the
-        // erasure.
+        // Find the index of the latest write to KV keys. `line.log.last` is raised only by events
+        // such as a restore, and not by ordinary KV writes, so also take the index of the KV table.
+        // Erasing old values from the KV history (`erased_at`) counts as a write too, because other
+        // datacenters must replicate the erasure.
         RowFamily::Keys => line
             .log
             .last
@@ -151,8 +152,13 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
         RowFamily::Keys => view.index(),
         // A datacenter that replicates ACL objects or configuration entries waits in a blocking
         // query until this index increases. The newest log index would wake that query on every
-        // unrelated write. So use the index of the latest local write to these rows, replicated
-        // change to them (`line.log.floor`), restore, recovery or election.
+        // unrelated write. So use the index of the latest event that the datacenter must hear
+        // about:
+        //
+        // - A local write to these rows (`last_write`).
+        // - A change that requires it to fetch all rows again (`line.log.floor`).
+        // - A restore or recovery (`index_min`).
+        // - An election (`epoch_start`), because each leader identifies its writes by a new id.
         RowFamily::Access | RowFamily::Entries => {
             let epoch_start = line.epochs.present_start();
             last_write
@@ -181,8 +187,11 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     }
 }
 
-/// Returns ids that identify this cluster, such as its cluster id or the ids of its CA roots. Older
-/// versions of Tribune used these ids to recognize the cluster that they replicated from.
+/// Returns ids that identify this cluster, such as its cluster id or the ids of its CA roots.
+///
+/// They are sent to the datacenters that replicate from this one. Older versions of Tribune stored
+/// only these ids about their source. So a datacenter that has just been upgraded needs them to
+/// check that its source is still the same cluster.
 fn origins(view: &View, family: RowFamily) -> Vec<String> {
     match family {
         RowFamily::Access => match view.acl().origin() {
@@ -216,11 +225,11 @@ fn has_position_moved(
     }
     match query.scope.family() {
         RowFamily::Keys => {
-            // This server finds the keys to replicate in a limited buffer of recent changes. If the
-            // replicating datacenter's position (`since`) is older than everything in the buffer,
-            // that datacenter must fetch all keys again. To prevent this, send it a newer position
-            // each time half of the buffer has been overwritten. `turned` is the index at which the
-            // buffer last reached such a halfway point.
+            // None of the replicated keys has changed, but other writes keep filling this server's
+            // limited buffer of recent changes. If the replicating datacenter's position (`since`)
+            // dropped out of that buffer, the datacenter would have to fetch all keys again. So
+            // send it a newer position each time half of the buffer has been overwritten. `turned`
+            // is the index at which that last happened.
             let subscribers_woken_at = view.journal().turned;
             // A datacenter that is waiting for changed keys must also be woken when our replication
             // setup changes. `reconciled_at` is the index at which this datacenter last changed

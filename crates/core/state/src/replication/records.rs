@@ -19,12 +19,13 @@ const BEFORE_FIRST_INDEX: Index = Index(0);
 /// One piece of `CopyTables` in a snapshot. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum CopyRecord {
-    /// One piece of the data that tracks which writes this datacenter has made, and which it has
-    /// replicated from others.
+    /// A record of where writes came from, such as the version of one replicated row. Replication
+    /// uses these records to tell which of two datacenters has the newer row.
     Lineage(LineageRow),
-    /// Metadata for the list of recently changed rows, which other datacenters fetch. The list has
-    /// every change after the index `floor`. `last` is the index of the latest write that
-    /// originated in this datacenter.
+    /// Metadata for the list of recently changed rows, which other datacenters fetch. There is one
+    /// list for each kind of data (`family`), such as ACL objects. The list is complete after the
+    /// index `floor`. `last` is the index that this datacenter reports to the others as its own
+    /// latest write.
     Log {
         family: RowFamily,
         floor: Index,
@@ -58,8 +59,8 @@ pub(crate) enum CopyRecord {
     /// A token that was deleted in this datacenter, and the index of the deletion.
     Revoked(RowId, Index),
     /// The index of the last command that erased old values from the KV history, or changed how
-    /// many old values the history keeps. Unlike `Purge`, this record does not say which keys were
-    /// affected.
+    /// many old values the history keeps. Such a command changes no key, so this index is what
+    /// tells other datacenters that there is something new to replicate.
     Erased(Index),
     /// When an auth method was last deleted, in milliseconds since 1970.
     DeletedMethod {

@@ -44,9 +44,10 @@ pub(crate) fn restore(
     // case, put all writes of the backup into one epoch that starts at index 0, with an id that no
     // other datacenter has seen.
     if line.epochs.0.is_empty() {
-        // This range of the log holds the writes in the backup, and needs a random id. That id must
-        // differ from `restore_id`, which is used below for the range after the backup. Inverting
-        // the bits of `restore_id` gives such an id.
+        // Other datacenters identify a write by its index and by the random id of the log range
+        // that contains it. The backup has no such ids, so make one up for all its writes. It must
+        // differ from `restore_id`, which identifies the writes after the restore. Inverting the
+        // bits of `restore_id` guarantees that.
         let unknown_origin_id = !restore_id;
         line.epochs.begin(unknown_origin_id, Index(0));
     }
@@ -55,16 +56,16 @@ pub(crate) fn restore(
     // Clear the list of recently changed rows, because it describes the state before the restore.
     // Other datacenters then fetch all rows again.
     line.log = ChangeLog::default();
-    // `line.log` is the list of recently changed rows, and other datacenters rely on it being
-    // complete after the index `floor`. The restore has just emptied the list, so set `floor` to
-    // the index of the restore. The restore also counts as this datacenter's most recent write
+    // Other datacenters fetch our list of recently changed rows, and rely on it being complete
+    // after the index `floor`. The list has just been emptied, so set `floor` to the index of the
+    // restore. The restore may have changed any row, so also report it to them as our latest write
     // (`last`).
     line.log.floor = index;
     line.log.last = index;
 
-    // `learned` records which writes of other datacenters this one has seen. Replace its records
-    // for the restored kind of data (`family`) with those from the backup. `family.scope()` selects
-    // all rows of that kind, so `merge` below fills in the same part that `forget` removes.
+    // `learned` records which writes of other datacenters are reflected in our rows. The restore
+    // has replaced all rows of one kind (`family`), such as the ACL objects. So replace the records
+    // for that kind with those from the backup, and keep the records for the other kinds.
     tables.learned.forget(family);
     tables
         .learned
@@ -89,23 +90,24 @@ pub(crate) fn restore(
         }
     }
     if family == RowFamily::Access {
-        // The backup may not say which datacenter issued each login token, so keep what we knew.
+        // Deleting an auth method revokes only the tokens that this datacenter has issued, so the
+        // issuer of each token must be known. The backup may not record the issuers. In that case,
+        // take them from the state before the restore.
         logins::keep_issuers(writer, &versions_before);
     }
 
-    // Other datacenters learn of deleted tokens from our list of recent changes, and of deleted
-    // intentions from `deleted_intentions`. A restore clears these lists. A datacenter that has not
-    // yet replicated a deletion would never learn of it. So recent deletions are added to them
-    // again.
+    // Other datacenters learn of deleted tokens and intentions from our lists of recent changes,
+    // which a restore resets. A datacenter that had not yet replicated a deletion would never learn
+    // of it. So the deletions that we remember from before the restore are announced again.
     //
-    // This is skipped if the cluster's log format is older than `LEVEL_DELETIONS`, or if this
-    // datacenter itself replicates the restored kind of data from another one.
+    // Only the datacenter that owns the data does this. If `streams` has an entry for the data, we
+    // merely replicate it from elsewhere. Log formats older than `LEVEL_DELETIONS` do not have this
+    // step.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
-    // After a restore, record the recent deletions of ACL tokens and intentions once more, so that
-    // other datacenters still replicate them. Intentions are stored in configuration entries.
-    // Deletions of KV keys are not recorded again, so `repeats_deletions` need not be accurate for
-    // keys.
+    // Announce the recent deletions of ACL tokens and of intentions once more, so that other
+    // datacenters still replicate them after the restore. Both can grant access, so a missed
+    // deletion would be a security risk. Intentions are stored in configuration entries.
     match family {
         RowFamily::Access if repeats_deletions => repeat_revocations(writer),
         RowFamily::Entries => intentions::restore(writer, repeats_deletions),
@@ -147,10 +149,10 @@ pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: In
         let line = tables.lines.of_mut(family);
         line.epochs.begin(epoch, Index(last.0 + 1));
         // The cluster has been recovered from this server's data, and may have lost writes that
-        // other datacenters already replicated. Those datacenters must fetch all rows again. The
-        // new epoch forces that. For ACL objects and configuration entries, so does a position
-        // below `floor`. The list of recent changes in `line.log` can stay, because no row on this
-        // server has changed.
+        // other datacenters have already replicated. Those datacenters must fetch all rows again. A
+        // datacenter does that if it has not yet reached the index `floor`, so raise `floor` to
+        // `next`, the first index after the recovery. Also report the recovery as our latest write
+        // (`last`).
         line.log.floor = next;
         line.log.last = next;
     }

@@ -45,7 +45,8 @@ impl RowFamily {
 /// reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum CopyScope {
-    /// ACL policies, roles and global tokens.
+    /// The ACL data that a secondary datacenter replicates while token replication is on: policies,
+    /// roles and global tokens.
     Access,
     /// ACL policies and roles, but no tokens. A datacenter replicates this set instead of
     /// `CopyScope::Access` while token replication is off.
@@ -199,12 +200,12 @@ pub struct IntentionId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// Selects how to check whether another datacenter knows that the intention was deleted. If
-    /// true, that datacenter must have seen our own log entry at `index`. If false, it must have
-    /// seen every write to configuration entries that we have replicated.
+    /// True if the deletion counts as a write of this datacenter, made at `index`. False if it was
+    /// replicated from another datacenter, in which case the exact write is not recorded.
+    /// `has_unseen_deletion` needs the distinction to find out whether another datacenter has
+    /// already seen the deletion.
     ///
-    /// This is true if the intention was deleted here. It is also true if the deletion was
-    /// replicated from a cluster that shares no history with ours, because we do not track the
-    /// writes of unrelated clusters.
+    /// A deletion that was replicated from an unrelated cluster also counts as our own, because we
+    /// do not track the writes of unrelated clusters.
     pub is_own: bool,
 }

@@ -51,14 +51,18 @@ pub struct CopyTables {
     /// The keys and prefixes whose old values were purged most recently, each with the index of the
     /// purge. Datacenters that replicate these keys purge their old values too.
     pub(super) purges: Table<KeyOrPrefix, Index>,
-    /// The tokens that were most recently deleted in this datacenter.
+    /// The last 10,000 tokens that were deleted in this datacenter. They are remembered so that
+    /// replication cannot bring a revoked token back.
     pub(super) revoked: RecentRows,
     pub(super) deleted_intentions: Table<IntentionId, Deletion>,
-    /// When each auth method was last deleted here, in milliseconds since 1970, by its name in
-    /// lower case. A restore leaves this table as it is.
+    /// The time at which each auth method was last deleted in this datacenter, in milliseconds
+    /// since 1970, by the method's name in lower case. If replication later delivers a token that a
+    /// deleted method had issued, this table shows that the token must be revoked. A restore keeps
+    /// the table, so that those tokens stay revoked.
     pub(super) deleted_methods: Table<String, u64>,
     /// The index of the last command that erased old values of KV keys, or changed how many old
-    /// values are kept.
+    /// values are kept. Datacenters that replicate the keys must hear of such a command, but it
+    /// does not raise the index of the KV table.
     pub(crate) erased_at: Index,
     /// Which datacenter is the primary. If an operator has promoted a datacenter to primary, this
     /// includes the details of that promotion.
@@ -73,8 +77,9 @@ pub struct CopyTables {
     pub(super) reconciled_at: Index,
 }
 
-/// The history of this datacenter's own writes, kept separately for ACL objects, configuration
-/// entries and keys.
+/// What other datacenters need to know in order to replicate this datacenter's writes: which rows
+/// have changed recently, and the ids that identify those writes. ACL objects, configuration
+/// entries and keys each have a separate record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
     access: Line,
@@ -126,8 +131,11 @@ pub struct StreamSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Stream {
     pub settings: StreamSettings,
-    /// The local index at which the replicated rows last changed. A list of changes to them is
-    /// accepted only if it was computed at this revision, since it may be outdated otherwise.
+    /// The local log index at which the replicated rows last changed.
+    ///
+    /// A server compares the other datacenter's rows with the local ones, and proposes the
+    /// differences as a Raft command. That command carries the revision that the server saw. It is
+    /// ignored if the revision has changed since, because the differences may be outdated.
     pub revision: Index,
     /// A long list of replicated changes is stored in parts, one per log entry. This holds the id
     /// of the list that is being stored, and the number of the part that must come next.
@@ -179,8 +187,9 @@ pub enum ConflictKind {
     /// never saw. The local row is kept.
     Differs,
     /// This datacenter and the one from which it replicates have both changed the same row, and the
-    /// replicated version has overwritten the local one. Keeping the local version, as `Differs`
-    /// does, would be unsafe here, because the replicated change may revoke a permission.
+    /// replicated version has overwritten the local one. This happens when keeping the local
+    /// version could be unsafe, for example because the replicated change revokes a permission. The
+    /// conflict record saves the local version for the operator.
     Replaced,
 }
 
@@ -192,13 +201,15 @@ pub enum RowChange {
     /// Stores a row that this datacenter has computed itself, for example by merging a local and a
     /// replicated row.
     ///
-    /// The row is stored with the given `RowVersion`, except for that version's field `changed`,
-    /// which identifies the row's last write. That field is set to the local log entry that stores
-    /// the row.
+    /// The `RowVersion` identifies the writes that created and last changed the row. No earlier
+    /// write has produced the computed content, so the log entry that stores the row replaces the
+    /// given value as the last change.
     Merge(CopiedRow, RowVersion),
     Delete(RowId),
-    /// Updates only the version metadata of a row, for example because the local row already has
-    /// the same content as the replicated one.
+    /// Leaves the content of a row as it is, and only updates the record of which writes created
+    /// and last changed it. For example, the local row may already equal the replicated one. It
+    /// then takes over that row's version, so that later comparisons do not mistake it for a local
+    /// edit.
     Confirm(RowId, RowVersion),
     /// Records for the operator that the row differs from the one in the datacenter from which we
     /// replicate. `None` removes that record.
@@ -209,8 +220,9 @@ impl CopyTables {
     /// True once the cluster tracks which writes it has made and which it has replicated from other
     /// datacenters. Tracking starts when all its servers support it.
     pub fn has_begun(&self) -> bool {
-        // The lists of log ranges (`epochs`) for keys, ACL objects and configuration entries all
-        // get their first element at the same time. So it is enough to test the list for keys.
+        // When tracking starts, the Raft log so far is given an id, which is stored as the first
+        // element of `epochs`. That happens for keys, ACL objects and configuration entries at the
+        // same time, so it is enough to look at the list for keys.
         let Epochs(epochs) = &self.lines.of(RowFamily::Keys).epochs;
         !epochs.is_empty()
     }
@@ -250,8 +262,9 @@ impl CopyTables {
             .is_some_and(|conflict| conflict.kind == ConflictKind::OnlyHere)
     }
 
-    /// True once this datacenter has replicated rows in `scope` from a datacenter that reports
-    /// which writes it has seen. Older versions of Tribune do not report that.
+    /// True once this datacenter has replicated rows in `scope`, and has stored the version vector
+    /// that came with them. False if it has never replicated those rows, or only with an older
+    /// version of Tribune, which has no version vectors.
     pub fn has_learned(&self, scope: &CopyScope) -> bool {
         self.learned
             .parts()
@@ -259,10 +272,11 @@ impl CopyTables {
     }
 
     /// True if this datacenter may lack some of the primary datacenter's ACL tokens, because token
-    /// replication was off for a time. The result stays true until replication has fetched all ACL
-    /// objects again.
+    /// replication was off for a time. Even after token replication is turned on again, the result
+    /// stays true until all ACL objects have been fetched anew.
     ///
-    /// This is about the past. The present setting is `StreamSettings::lacks_tokens`.
+    /// To find out whether token replication is off at the moment, use
+    /// `StreamSettings::lacks_tokens`.
     pub fn has_skipped_tokens(&self) -> bool {
         let stream = self.streams.get(&CopyScope::Access);
         stream.is_some_and(|stream| stream.cursor.is_none()) && self.learned.skips_tokens()
@@ -272,21 +286,21 @@ impl CopyTables {
     /// returns the state of that replication.
     ///
     /// Not all replicated rows are read-only. If the other datacenter runs an older version of
-    /// Tribune, its changes are applied here with the same commands that clients use, so those
-    /// commands cannot be refused. The rows then stay writable, and this returns `None`.
-    ///
-    /// Once an operator has promoted any datacenter to primary, replicated ACL objects and
-    /// configuration entries are read-only regardless of the other datacenter's version.
+    /// Tribune, its changes are applied here with the same commands that clients use. The rows must
+    /// then stay writable, so this returns `None`.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
         let stream = self.streams.get(scope)?;
         let was_any_promoted = self
             .ownership()
             .is_some_and(|ownership| ownership.claim.is_some());
         let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
-        // Returning `Some` makes the replicated rows read-only in this datacenter. Do that only if
-        // the datacenter that owns the rows runs a recent version of Tribune, or if an operator has
-        // promoted some datacenter to primary and the rows are not KV keys. `has_learned` detects a
-        // recent version, because older versions never send version vectors.
+        // Returning `Some` makes the replicated rows read-only. That would block replication from
+        // an older version of Tribune, which stores rows with ordinary writes. So do it only if the
+        // source is known to run a recent version. There are two signs of that:
+        //
+        // - The source has sent version vectors (`has_learned`), which older versions never do.
+        // - An operator has promoted a datacenter to primary, which older versions do not support.
+        //   This says nothing about KV keys, because they can be replicated from any datacenter.
         if is_guarded_by_promotion || self.has_learned(scope) {
             Some(stream)
         } else {
@@ -321,10 +335,11 @@ impl CopyTables {
     /// Returns the ids of the stretches of this datacenter's log from `index` on, newest first.
     /// Each election, restore or recovery begins a new stretch, called an epoch.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // Each kind of replicated data has its own list of epochs (stretches of the log). Use the
-        // list for KV keys, which gets a new epoch at every election, recovery and full restore. A
-        // restore of only the ACL objects adds no epoch to this list. That is harmless, because the
-        // caller streams changes to agents, and never streams ACL objects.
+        // Keys, ACL objects and configuration entries each have their own list of epochs (stretches
+        // of the log). Every election, recovery and full restore adds an epoch to all three, so the
+        // list for keys can stand for the whole log. It misses only a restore of the ACL objects
+        // alone. That is harmless, because the caller streams changes to agents, and never streams
+        // ACL objects.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -333,17 +348,20 @@ impl CopyTables {
         self.lines.of(family).epochs.write_at(index)
     }
 
-    /// Pairs a local row with its version, which identifies the writes that created and last
-    /// changed it. For a replicated row, those are the original writes in the other datacenter,
-    /// unless the row has been created again or changed here since it was replicated.
+    /// Pairs a local row with its version, which identifies the write that created the row and the
+    /// write that last changed it.
+    ///
+    /// For a replicated row, those are the original writes in the other datacenter. If the row has
+    /// since been changed or recreated in this datacenter, the local write is named instead.
     pub fn with_version(&self, row: CopiedRow) -> VersionedRow {
         let id = row.id();
         let epochs = &self.lines.of(id.family()).epochs;
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
-            // `branch` is nonzero only if a datacenter has rejected a replicated change to the row,
-            // and kept its own version.
+            // A nonzero `branch` marks a row that was kept in spite of a conflicting replicated
+            // write. Start without that mark. If the row has one, it is copied from `self.versions`
+            // below.
             branch: 0,
         };
         if let Some((source_version, copied_at)) = self.versions.get(&id) {
@@ -358,7 +376,9 @@ impl CopyTables {
         VersionedRow { row, version }
     }
 
-    /// True if the intention is among those that were most recently deleted in this datacenter.
+    /// True if this datacenter remembers that the intention was deleted. It remembers the last
+    /// 1,024 deletions, so that merging its intentions with another datacenter's does not bring a
+    /// deleted one back.
     pub fn has_deleted(&self, id: &IntentionId) -> bool {
         self.deleted_intentions.contains_key(id)
     }
@@ -371,21 +391,21 @@ impl CopyTables {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
-                // The intention was deleted in another datacenter, and we replicated the deletion
-                // without storing which write caused it. Any write that we have replicated
-                // (`self.learned`) could be the cause. So we can be sure that the datacenter
-                // described by `source` knows of the deletion only if it has seen every one of
-                // those writes.
+                // Return true if the datacenter that we replicate from may not have seen this
+                // deletion. We received the deletion through replication, and did not record which
+                // write made it. It could be any of the writes that we have replicated
+                // (`self.learned`). So return true unless that datacenter's version vectors
+                // (`source`) include all of those writes.
                 !source.covers(&self.learned.within(&CopyScope::Entries))
             }
         })
     }
 
-    /// True if the token is among those that were most recently deleted in this datacenter.
+    /// True if the token is among the last 10,000 that were deleted in this datacenter. Replication
+    /// asks this so that it does not bring a revoked token back.
     ///
-    /// Comparing version vectors is not enough to recognize a revoked token, because the token can
-    /// come back looking like a new write. It may come from a backup that stores no versions, or
-    /// from a datacenter that holds only some tokens.
+    /// Comparing version vectors is not enough for that. For example, if the primary restores a
+    /// backup that stores no versions, a revoked token in that backup looks like a new write.
     pub fn was_revoked(&self, id: &RowId) -> bool {
         self.revoked.has(id)
     }

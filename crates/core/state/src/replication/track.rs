@@ -17,8 +17,9 @@ use crate::level::LEVEL_COPIES;
 use crate::store::Writer;
 use crate::{Command, Event, Index, Outcome};
 
-/// How many purges of old KV values are remembered, so that replicating datacenters can repeat
-/// them. A datacenter that is disconnected during more purges than this misses the oldest.
+/// An operator can purge a key or prefix, which erases its old values from the KV history. This
+/// many purges are remembered, so that the datacenters that replicate the keys can repeat them. A
+/// datacenter that is disconnected during more purges than this misses the oldest.
 const PURGES_MAX: usize = 1024;
 
 /// Updates the bookkeeping for replication between datacenters with the changes that `command` has
@@ -58,9 +59,9 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         let tables = Arc::make_mut(&mut writer.tables.copies);
         if is_gone {
             tables.versions.remove(&id);
-            // The row was just deleted. It may have been recorded as a conflict because the
-            // datacenter from which this one replicates never had it. Both datacenters lack the row
-            // after this deletion, so remove that conflict. Conflicts of any other kind remain.
+            // The row was just deleted. If it existed only in this datacenter, and not in the one
+            // that we replicate from, that difference was recorded as a conflict for the operator
+            // to resolve. The deletion has removed the difference, so remove the record too.
             if tables.is_only_here(&id) {
                 tables.conflicts.remove(&id);
             }
@@ -89,7 +90,9 @@ fn begin_tracking(writer: &mut Writer<'_>) {
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
         return;
     }
-    // The id of the first epoch is the lower half of the cluster's id.
+    // Other datacenters identify our writes by a random id for each range of the log (an epoch).
+    // Every server must pick the same id for the first range, so take it from the cluster id, which
+    // is random and already replicated.
     let (_, epoch) = system.cluster_id.as_u64_pair();
     for family in RowFamily::ALL {
         let line = Arc::make_mut(&mut writer.tables.copies)
@@ -163,26 +166,31 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
     // One Raft entry can change many rows, but the datacenters that replicate from us need to be
-    // woken only once, for the first row. Each changed row sets either `log.floor` or `log.last` to
-    // the entry's `index` below. So if neither field has that value yet, this row is the first one
-    // recorded in `log`.
+    // woken only once, for the first row.
+    //
+    // `log` is the list of recent changes that those datacenters fetch. Recording a row below sets
+    // one of its two index fields, `floor` or `last`, to the `index` of the Raft entry. So if
+    // neither field has that value yet, this is the entry's first row.
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
-        // A row that we replicate from another datacenter was changed locally. Do not list it as
-        // one of our own changes. Mark the list as incomplete instead, so that any datacenter that
-        // replicates from us fetches all rows again.
+        // A row that we replicate from another datacenter was changed locally. `log` lists the
+        // recent changes to the rows that this datacenter owns, so this row does not belong in it.
+        // But a third datacenter that replicates from us must still see the change. Raising `floor`
+        // makes it fetch all rows again.
         log.floor = index;
     } else {
         // Add the row to the list of recent changes, which other datacenters fetch. Normally, only
-        // rows that this datacenter owns are listed. A deleted token is the exception: it is listed
-        // even if another datacenter owns it, because other datacenters learn of deletions from
-        // this list.
+        // rows that this datacenter owns are listed. A deleted token is listed even if another
+        // datacenter owns it, because a datacenter that missed the revocation would keep accepting
+        // the token.
         log.add(id, index);
     }
     is_first_of_entry
 }
 
-/// Remembers that the old values of `target` were purged. Beyond `PURGES_MAX`, forgets the oldest.
+/// Records that an operator has erased the old values of the key or prefix `target` from the KV
+/// history. Datacenters that replicate those keys read this record, and erase their old values too.
+/// If there are more than `PURGES_MAX` records, the oldest is dropped.
 fn add_purge(tables: &mut CopyTables, target: &KeyOrPrefix, index: Index) {
     tables.purges.insert(target.clone(), index);
     if tables.purges.len() > PURGES_MAX

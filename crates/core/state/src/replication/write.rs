@@ -57,21 +57,27 @@ pub enum CopyCommand {
     /// still have it. This command records the deletion anyway, so that the secondaries delete the
     /// intention too.
     DeleteIntention(IntentionId),
-    /// A new leader's first write, which tags the log from `first_index` on with a random id (an
-    /// epoch). Unlike a Raft term, the id is not reused if the servers restart from old disk
-    /// images. So other datacenters can tell new writes from lost ones with the same indexes.
+    /// A new leader's first write, which gives the log from `first_index` on a random id (an
+    /// epoch).
+    ///
+    /// If the servers restart from old disk images, they lose their latest writes, and reuse the
+    /// indexes and even the Raft terms of those writes. The random id is never reused, so other
+    /// datacenters can tell the new writes from the lost ones.
     BeginEpoch {
         random: u64,
         first_index: Index,
     },
 }
 
-/// Sets which datacenter is the primary, and what this datacenter replicates from where. Both
-/// change in one step, so that no write is applied while the two disagree.
+/// Sets which datacenter is the primary, and what this datacenter replicates from where.
+///
+/// Both change in one log entry. Otherwise, a datacenter that steps down as primary could briefly
+/// accept local writes to rows that it should already be replicating from the new primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct OwnershipUpdate {
-    /// The index of the last change to the replication setup (`CopyTables::reconciled_at`), as the
-    /// sender saw it. If the setup has changed again since, this command is outdated and is
+    /// The value that `CopyTables::reconciled_at` had when a server prepared this command. That
+    /// field is the index at which the choice of the primary datacenter, or of the data to
+    /// replicate, last changed. If it has changed again since, this command is outdated and is
     /// ignored.
     pub checked_at: Index,
     pub ownership: Option<Ownership>,
@@ -106,13 +112,16 @@ pub enum PartEnd {
     /// the same update ends with `PartEnd::Apply` or `PartEnd::Finish`.
     Hold,
     /// The replicated changes in this log entry take effect, together with any changes that earlier
-    /// entries have buffered with `PartEnd::Hold`. More entries will follow.
+    /// entries have buffered with `PartEnd::Hold`. More entries of the same update will follow.
+    /// This variant is used when an update is too large to be buffered as a whole.
     ///
-    /// Only the last entry, which ends with `PartEnd::Finish`, records how far replication has got.
-    /// If that entry never arrives, this datacenter does not know where to continue. It must then
-    /// fetch all rows from the datacenter that it replicates, and compare them with its own.
+    /// The local rows are then only partly updated, so they match no position in the other
+    /// datacenter's log. If the final entry never arrives, this datacenter must fetch all rows
+    /// again and compare them with its own.
     Apply,
-    /// The changes take effect, and this datacenter records how far it has replicated.
+    /// This log entry is the last one of an update from another datacenter. Its changes take
+    /// effect, together with any that earlier entries have buffered with `PartEnd::Hold`. The field
+    /// records how far replication has then got.
     Finish(CopyProgress),
 }
 
@@ -131,7 +140,11 @@ pub struct CopyProgress {
     pub upstream: Vec<String>,
 }
 
-/// Checks whether a caller other than a server may send this command.
+/// Checks whether a client may send this replication command.
+///
+/// Clients may send only `CopyCommand::Adopt`, with which an operator resolves a conflict by
+/// writing a secondary datacenter's rows to the datacenter that owns them. All other commands are
+/// internal to the servers.
 ///
 /// # Errors
 /// If the command is not `CopyCommand::Adopt`, or if the caller lacks `operator:write` or write
@@ -209,7 +222,8 @@ fn begin_epochs(writer: &mut Writer<'_>, random: u64, first_index: Index) {
     writer.events.push(Event::Copies);
 }
 
-/// Sets the primary datacenter and what is replicated. Returns false if `update` is outdated.
+/// Sets the primary datacenter and what is replicated. Does nothing and returns false if either has
+/// changed since `update` was prepared.
 fn set_ownership(writer: &mut Writer<'_>, update: &OwnershipUpdate) -> bool {
     if writer.tables.copies.reconciled_at != update.checked_at {
         return false;
@@ -245,10 +259,10 @@ fn remove_outdated_streams(
             }
             Some(_) => {}
             // This datacenter stops replicating the rows in `scope` from another one, and becomes
-            // their owner. Some of the rows may have been changed locally while they were
-            // replicated. Those changes did not generally advance `log.last`, the index that we
-            // report to other datacenters as our latest write. Advance it here, so that the report
-            // covers them.
+            // their owner. Some rows may have been edited here in the meantime, for example by an
+            // operator who resolved a conflict. Edits of replicated rows need not advance
+            // `log.last`, the index that we report to other datacenters as our latest write.
+            // Advance it here, so that the report covers those edits.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -342,8 +356,10 @@ fn apply_changes<'a>(
     let learned = progress.and_then(|progress| progress.learned.as_ref());
     if let Some(stream) = copy_tables(writer).streams.get_mut(scope) {
         // `stream.cursor` is the point in the other datacenter's log that the local rows correspond
-        // to. The rows are about to change, so clear it. A batch of changes can span several log
-        // entries, and only the last of them has `progress`, which gives the new cursor.
+        // to. One update from that datacenter can span several entries of our Raft log. While it is
+        // only partly applied, the rows correspond to neither the old point nor the new one, so
+        // clear the cursor. The last entry of the update carries `progress`, which sets the new
+        // cursor.
         stream.lose_cursor(index);
         if let Some(progress) = progress {
             stream.cursor = progress.cursor;
@@ -372,40 +388,42 @@ fn apply_changes<'a>(
         tables.learned.forget_folded_epochs();
     }
 
-    // We have just stored changes that were replicated from another datacenter. The rest of this
-    // function passes them on to any third datacenter that replicates from us. KV keys need no
-    // extra work. Requests for changed keys are answered from the server's buffer of recent
-    // changes, which already includes replicated changes.
+    // We have just stored replicated changes, and a third datacenter may in turn replicate from us.
+    // For KV keys, nothing more is needed. That datacenter gets changed keys from this server's
+    // buffer of recent changes, which includes replicated ones. ACL objects and configuration
+    // entries are not served from that buffer, and are handled below.
     if scope.family() == RowFamily::Keys {
         return;
     }
-    // We have just applied changes that were replicated from another datacenter, and a third
-    // datacenter may in turn replicate from us. That third datacenter normally fetches only the
-    // rows in our list of recent changes, which omits replicated changes. So mark the list as
-    // incomplete, which makes the third datacenter fetch all rows.
+    // A third datacenter may replicate these rows from us. It normally fetches only the rows in our
+    // list of recent changes, but that list holds only writes that originated here. So after every
+    // replicated change, raise `floor` to mark the list as incomplete. The third datacenter then
+    // fetches all rows.
     if has_changed || learned_before != tables.learned {
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
     }
 }
 
-/// True if this datacenter may set `has_acl_copies`, the flag which says that its ACL tables were
-/// replicated from the primary datacenter.
+/// True if this datacenter may record that its ACL tables are a replica of the primary
+/// datacenter's, by setting `has_acl_copies`. That flag disables ACL bootstrapping here, among
+/// other effects.
 ///
-/// The flag is not set if `learned`, the primary's version vectors, is `None`. That happens in two
-/// cases:
+/// `learned` holds the primary's version vectors. It is `None` in two cases, and in both the local
+/// tables are not yet a complete replica:
 ///
 /// - An update from the primary spans several log entries, and the last one has not been applied
 ///   yet.
-/// - The primary is an unrelated cluster, which shares no history with this datacenter.
+/// - The primary is an unrelated cluster, so replication does not take over its ACL objects.
 fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool {
     let Some(learned) = learned else {
         return false;
     };
-    // Do not allow the flag `has_acl_copies` to be set if the primary datacenter sent empty version
-    // vectors (`learned`). When Tribune finds the flag set but no version vectors stored, it
-    // assumes that an older version of Tribune replicated the ACL tables. It would then mistake ACL
-    // objects that were created here for replicated ones.
+    // `has_acl_copies` records that this datacenter has replicated the primary's ACL objects. Do
+    // not allow it to be set if the primary sent empty version vectors (`learned`). The flag
+    // without any stored vectors is the state that older versions of Tribune leave behind.
+    // Replication would then assume that all local ACL objects came from the primary, even those
+    // that were created here.
     //
     // Until the cluster has upgraded to the log format `LEVEL_DELETIONS`, keep the behaviour of
     // older versions, which set the flag regardless.
@@ -456,7 +474,8 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
             };
             return;
         }
-        // The local row stays as it is, and only gets a new version.
+        // The content of the local row is already right. Only update the record of which writes
+        // created and last changed it, which replication uses to detect conflicts.
         RowChange::Confirm(id, version) => (id.clone(), Some(*version)),
         RowChange::Put(row, version) => {
             put(writer, row);
@@ -464,9 +483,9 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         }
         RowChange::Merge(row, version) => {
             put(writer, row);
-            // `row` was computed in this datacenter, by merging a local and a replicated row. No
-            // earlier write in any datacenter has produced this content. So record the current log
-            // entry as the write that last changed the row.
+            // `row` was computed in this datacenter, by merging a local and a replicated row.
+            // `version.changed` names an earlier write, which did not produce this content. So
+            // replace it with the current log entry.
             let changed = writer.tables.copies.own_write(row.id().family(), index);
             let merged = RowVersion {
                 changed,
@@ -481,8 +500,9 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
     };
 
     let tables = copy_tables(writer);
-    // `log.rows` lists the rows whose latest change was made in this datacenter. This row's latest
-    // change came from another datacenter, so remove it.
+    // `log.rows` is the list from which other datacenters fetch this datacenter's own recent
+    // writes. Replication has just superseded any local write to this row, so take the row off that
+    // list.
     tables.lines.of_mut(id.family()).log.rows.remove(&id);
     match version {
         Some(version) => tables.versions.insert(id, (version, index)),
@@ -560,11 +580,14 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    // This write may delete intentions, and we must later be able to tell whether another
-    // datacenter has seen those deletions. For a replicated deletion, we normally use the version
-    // vectors of the datacenter that it came from. But we store no vectors for a datacenter that
-    // shares no history with ours (`is_foreign`). Its deletions are therefore recorded as if they
-    // had been made here, and are identified by our own log index.
+    // This write may delete intentions. Each deletion is recorded, so that we can later tell
+    // whether another datacenter has seen it. Decide whether to record the deletions as this
+    // datacenter's own writes.
+    //
+    // A replicated deletion normally is not our own, and is tracked through the version vectors of
+    // the datacenter that it came from. But we store no vectors for an unrelated cluster
+    // (`is_foreign`). The only thing that can identify its deletions is our own log entry, so they
+    // count as our own.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
     let counts_as_own = match stream {
         Some(stream) => stream.is_foreign,

@@ -109,7 +109,8 @@ impl AffectedNodes<'_> {
             return;
         }
         match self.view.catalog().node_by_id(&row.id) {
-            // The node keeps both its id and its name.
+            // The catalog already has this node, with the same id and the same name. Writing `row`
+            // neither renames nor replaces it, so no session is at risk.
             Some(owner) if owner.node == row.node => return,
             // The catalog already has a node with the id `row.id`, but its name is not `row.node`.
             // Writing `row` will rename that node, which ends its sessions.

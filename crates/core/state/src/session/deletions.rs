@@ -39,8 +39,9 @@ pub enum EndCause {
     Any,
     /// Selects only the session with this id.
     Session(SessionId),
-    /// Selects the sessions ended by a log entry that changed one of these nodes, or a service or
-    /// check on one of them.
+    /// Selects the sessions that ended because of a catalog write to one of these nodes. For
+    /// example, deregistering a node ends its sessions, and so does a failing check that they
+    /// depend on.
     Nodes(Vec<NodeName>),
 }
 
@@ -64,8 +65,12 @@ struct EntryDeletions {
 }
 
 impl RecentDeletions {
-    /// Records the keys that a log entry has deleted by ending sessions. `at` is the entry's
-    /// position in the log, `index` is the index that clients see, and `events` are its changes.
+    /// Records the keys that a log entry has deleted by ending sessions. `events` are the entry's
+    /// changes.
+    ///
+    /// `at` is the entry's position in the Raft log, and `index` is the index that clients see for
+    /// it. The two can differ by an offset, which keeps the clients' index from going backwards
+    /// after a restore.
     pub fn record(&mut self, at: LogIndex, index: Index, wall_ms: u64, events: &[Event]) {
         let mut deletions = Vec::new();
         for (session, keys) in deleted_with_sessions(events) {

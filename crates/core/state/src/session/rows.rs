@@ -15,7 +15,7 @@ pub enum Behavior {
     /// The keys are kept, and their locks are released.
     #[default]
     Release,
-    /// The keys are deleted.
+    /// When the session ends, the keys whose locks it holds are deleted.
     Delete,
 }
 
@@ -35,9 +35,11 @@ pub struct SessionRow {
     pub ttl: String,
     /// The parsed TTL in milliseconds, or 0 if the session has none.
     pub ttl_ms: u64,
-    /// The node checks that the session depends on. `None` and an empty list are distinct.
+    /// The node checks that the session depends on. `None` and an empty list both mean that there
+    /// are none. They are kept apart because the API reports one as `null` and the other as `[]`.
     pub node_checks: Option<Vec<CheckId>>,
-    /// The service checks that the session depends on, each with the namespace that was sent.
+    /// The service checks that the session depends on. Each is a check id, together with the
+    /// namespace that the client gave for that check when it created the session.
     pub service_checks: Option<Vec<(CheckId, String)>>,
     /// More checks that the session depends on, of any kind, from the API's older `Checks` field.
     pub checks: Vec<CheckId>,

@@ -34,7 +34,9 @@ impl SavedDelays {
         })
     }
 
-    /// True if a delay has expired by `now_ms`, so that the next log entry would remove it.
+    /// True if one of the stored lock delays has expired by `now_ms`. Expired delays are removed
+    /// only while a log entry is being applied, so the leader uses this to decide whether to write
+    /// an entry for that purpose.
     pub fn has_any_ended(&self, now_ms: u64) -> bool {
         self.0.first().is_some_and(|delay| delay.end_ms <= now_ms)
     }

@@ -38,7 +38,7 @@ use crate::{
 
 /// When a cluster is rebuilt after losing most of its servers, its Raft index jumps ahead by this
 /// much. The lost servers may have shown higher indexes to clients, and those indexes must not be
-/// reused. The number is round so that the lower digits of an index stay recognisable.
+/// reused.
 pub const RECOVERY_GAP: u64 = 1_000_000_000_000;
 
 /// All indexes stay below this bound, because JSON parsers lose precision on larger numbers.
@@ -220,9 +220,10 @@ impl Store {
             mesh_changes,
         );
 
-        // The server keeps only a limited buffer of recent row changes. The event `JournalTurned`
-        // wakes all subscribers and gives them the current index, so that an idle subscriber's
-        // index does not drop out of that buffer.
+        // Subscribers read row changes from a limited buffer. If an idle subscriber's index became
+        // older than everything in that buffer, the subscriber would have to fetch all its rows
+        // again. So each time half of the buffer has been overwritten, the event `JournalTurned`
+        // wakes all subscribers and gives them the current index.
         //
         // Servers may emit this event at different log entries, because their buffers can differ.
         // Servers compare a hash of each entry's events to detect diverging states. So the event
@@ -238,9 +239,10 @@ impl Store {
             applied.events.push(Event::JournalTurned);
         }
 
-        // A KV list query can report a new index although no key has changed. This happens when
-        // tombstones are removed, or when `kv.floor` (the minimum index for those queries) rises.
-        // Record when it last happened.
+        // Removing old tombstones changes no key, but can raise the index that a query for a KV
+        // prefix reports. That index is never below `kv.floor`, the index of the newest removed
+        // tombstone. Client agents that answer such queries from their cache must be sent the new
+        // index, so record in `journal.reaped` when this last happened.
         let reaps_tombstones = matches!(
             entry.command,
             Command::System(SystemCommand::ReapOldest { .. })
@@ -264,9 +266,10 @@ impl Store {
         } else {
             Answers::Counted
         };
-        // Replaying an entry does not add its row changes to `self.journal`, the buffer from which
-        // subscribers read recent changes. Empty that buffer, or subscribers could read across this
-        // entry and silently miss its changes.
+        // `self.journal` is the buffer from which subscribers read recent row changes. To keep
+        // replay after a restart fast, this function does not record the entry's changes there. So
+        // empty the buffer, or a subscriber could read past this entry and silently miss its
+        // changes.
         self.journal = FeedJournal::default();
         let (applied, _) = self.run(entry, answers);
         applied.events
@@ -459,11 +462,13 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // This cluster has an `age_clock`, which derives the age of an old KV value from its log
-        // index, so that jumps of the wall clock do not matter. To drop the oldest values first,
-        // the KV history must then be sorted by index instead of by date. This call normally does
-        // nothing. It is needed when this log entry has just enabled the clock, or restored a
-        // backup whose history is sorted by date.
+        // This cluster measures the age of old KV values with `age_clock`, which notes how long the
+        // cluster had been running at various log indexes. A lower index then always means an older
+        // value, even if the wall clock has jumped. So sort the KV history by index instead of by
+        // date, in order to drop the oldest values first.
+        //
+        // The history is normally sorted that way already. It is not if this log entry has just
+        // enabled the clock, or has restored a backup whose history is sorted by date.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {
@@ -507,8 +512,7 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
         }
         // A large bulk write of keys arrives in several log entries, which are buffered until the
         // last one is there. Discard the buffered entries of any write whose sender has gone
-        // silent. This is unrelated to the KV history, except that both features exist from the
-        // same log format on.
+        // silent.
         push::drop_abandoned(tables);
     } else if tables.system.level >= level::LEVEL_HISTORY {
         begin_history(tables, *index);
