@@ -49,8 +49,9 @@ pub trait Cluster: ClusterStatus + Upkeep {
     /// Proposes a write, and returns once it is durable. Every later read on this agent sees the
     /// write, even a stale read.
     ///
-    /// A client agent sends the command to a server. To keep that promise, it remembers the index
-    /// of the write.
+    /// A client agent sends the command to a server, and remembers the write's position in the Raft
+    /// log. It sends that position along with later reads, so that no server answers them from an
+    /// older state.
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome>;
 
     /// Runs a query. If `read` makes it a blocking query, first waits for the answer to change.
@@ -59,9 +60,10 @@ pub trait Cluster: ClusterStatus + Upkeep {
     /// any server that has applied the agent's own writes.
     fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>>;
 
-    /// The data that this agent has in memory now, for stale reads that must not wait.
+    /// Returns the data that this agent has in memory now, for stale reads that must not wait.
     ///
-    /// A server has the whole state. A client agent has the answers that it keeps up to date.
+    /// A server has the whole state in memory. A client agent has only its cached answers to
+    /// repeated queries, which it keeps up to date in the background.
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory>;
 
     /// Returns this agent's readers of the change feed (the stream of changes to rows), in groups.

@@ -54,16 +54,18 @@ pub enum ServerCall {
         name: String,
         payload: Vec<u8>,
     },
-    /// Runs a prepared query. The answer is `CallOutcome::Executed`. The other `Execute*` calls get
-    /// `CallOutcome::ExecutedForWatch`.
+    /// Runs a prepared query. The server answers with `CallOutcome::Executed`.
     Execute(Box<Execute>, Consistency),
     /// Asks for the status of replication from the primary datacenter. This call needs no token.
     Replication,
     /// Asks for the status of the server's datacenter, including its replication from other
-    /// datacenters. Replicated KV prefixes are listed only if they overlap the given prefix.
+    /// datacenters.
+    ///
+    /// The string is a KV prefix that narrows the report to the replication of the keys under that
+    /// prefix. Pass an empty string to get the full report.
     Report(String),
-    /// Tests, in both directions, whether all servers and the named datacenter can work together.
-    /// The tests cover gossip, the server port, TLS and more.
+    /// Runs the tests of `tribune why datacenter`. Every server in this datacenter tests its
+    /// connections to the named datacenter, and every server there tests its connections back.
     WhyDatacenter(String),
     /// Tests whether this server can reach and use the named datacenter. This call needs no token.
     TestLinks(String),
@@ -124,8 +126,11 @@ pub enum CallOutcome {
     /// The server is still working on the request, for example saving a backup. The caller should
     /// repeat the call.
     Pending,
-    /// The name of the server that saved a backup, and the path of the file. A server that keeps
-    /// its data only in memory saves no backup, and returns `Done` instead.
+    /// The answer to `ServerCall::SaveBackup`, which saves the current data to a file before a
+    /// restore replaces it. The fields are the name of the server that wrote the file, and the
+    /// file's path.
+    ///
+    /// A server without a data directory has nowhere to write the file, and answers `Done` instead.
     Saved(String, String),
     Datacenters(Vec<Datacenter>),
     Executed(Result<Execution, PreparedError>),
@@ -192,7 +197,9 @@ pub enum CopyCall {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PromoteOptions {
-    /// True to make this datacenter the primary even if the checks find obstacles.
+    /// A datacenter is normally refused the role of primary if it is not ready, for example because
+    /// it has not replicated all ACL tokens. If this is true, the datacenter becomes the primary
+    /// anyway.
     pub is_forced: bool,
     pub is_dry_run: bool,
 }

@@ -95,11 +95,9 @@ impl SharedAnswer {
         }
     }
 
-    /// Returns the answer with its addresses translated to WAN addresses, for callers in another
-    /// datacenter.
-    ///
-    /// A translated answer always carries information about the server's contact with the leader.
-    /// If the original answer has none, the translated one gets `Contact::default()`.
+    /// Returns a version of this answer in which the addresses of nodes and services are replaced
+    /// by their WAN addresses, for callers in another datacenter. An answer that is not from the
+    /// catalog is returned unchanged.
     pub fn with_wan_addresses(self: Arc<Self>) -> Arc<SharedAnswer> {
         if !matches!(self.answer().body, Body::Catalog(_)) {
             return self;
@@ -258,7 +256,7 @@ fn bytes_max(body: &Body) -> usize {
 /// rows that the query returns.
 pub struct Rows<T> {
     shared: Arc<SharedAnswer>,
-    /// Finds the rows in the answer's body.
+    /// Picks the query's result, of type `T`, out of the `Body` enum that `shared` holds.
     extract: fn(&Body) -> Option<&T>,
 }
 

@@ -27,16 +27,18 @@ use tribune_storage::{Disk, DiskError, ballast};
 
 pub use self::lock::{DirLock, LockError};
 
-/// A new file is written to its full length in advance, one page of this size at a time. The kernel
-/// caches the bytes of one write as a unit, so larger writes would make every later small change
-/// more expensive.
+/// A new file is written to its full length when it is created, so that later writes need not
+/// allocate disk blocks. This is the size of each of those initial writes: one memory page.
+///
+/// Do not increase it. The kernel keeps the bytes of one write together as one piece of the page
+/// cache, and changing a single byte later takes time in proportion to the size of that piece.
 const PREFILL_BYTES: usize = 4 << 10;
 /// While a large new file is written to its full length in advance, it is synced after this many
 /// bytes. The number is small because a sync of the Raft log must wait for a sync in progress.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
-/// A new file is written to its full length when it is created, so that its disk space is
-/// allocated. A long file is synced after every `PREFILL_SYNC_BYTES` of that. A file of at most
-/// this length is written without those intermediate syncs.
+/// A new file is written to its full length when it is created. One big sync at the end of that
+/// would hold up the syncs of the Raft log, so a large file is synced in steps of
+/// `PREFILL_SYNC_BYTES`. Files up to this length are small enough not to need those steps.
 const PREFILL_UNSYNCED_BYTES_MAX: u64 = 4 * PREFILL_SYNC_BYTES;
 /// The multiplier of the 128-bit PCG generators, which gives the longest period.
 const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
@@ -241,7 +243,9 @@ impl FileDisk {
         Ok(())
     }
 
-    /// Writes a new file to its full length `len`, with the pages that `next_page` produces.
+    /// Writes all `len` bytes of a new file in advance, so that later writes to the file are fast
+    /// and have their disk space reserved. `next_page` supplies the filler bytes, one page per
+    /// call.
     fn prefill(
         file: &File,
         len: u64,
@@ -469,8 +473,11 @@ fn translate(call: &'static str, name: &str, error: &io::Error) -> DiskError {
     }
 }
 
-/// Every failed sync gets the same error, even on a full disk, because the kernel may have dropped
-/// the data that it could not write.
+/// Converts the error of a failed sync into `DiskError::SyncFailed`, which stops the process.
+///
+/// Even if the cause is a full disk, the result must not be the recoverable `DiskError::Full`. The
+/// kernel may have discarded the data that it could not write, and a second sync would then succeed
+/// although the data is lost.
 fn sync_failed(name: &str, error: &io::Error) -> DiskError {
     DiskError::SyncFailed {
         name: name.to_owned(),

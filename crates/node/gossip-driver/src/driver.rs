@@ -36,7 +36,8 @@ pub(super) enum Request {
     AskKeys(KeyRequest, u8, KeyAnswers),
     /// Asks for this agent's coordinate. With `true`, it asks for the coordinates of all members.
     Coordinates(bool, oneshot::Sender<PoolCoordinates>),
-    /// Passes any other input to the pool. The reply is sent once the pool has handled it.
+    /// Passes an `Input` to the gossip state machine, for requests that return no value. The sender
+    /// is notified once the input has been handled.
     Step(Input, oneshot::Sender<()>),
 }
 
@@ -139,8 +140,9 @@ impl Driver {
             let deadline = self.started_at + self.pool.next_deadline();
             tokio::select! {
                 biased;
-                // Keyring changes come first, so that new keys are in use before this agent
-                // confirms the change.
+                // `biased` polls the branches in order, and changes to the gossip keys have the top
+                // one. When another agent asks us to change a key, the change is thus in effect
+                // before we send our confirmation.
                 Ok(()) = keyring.changed() => {
                     let keyring = keyring.borrow_and_update().clone();
                     self.step(Input::SetKeyring(keyring));

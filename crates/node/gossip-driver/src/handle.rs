@@ -119,8 +119,9 @@ impl PoolHandle {
         }
     }
 
-    /// Undoes `recall`: removes the server that it put back on the member list after a restart.
-    /// Does nothing if the server has answered since then.
+    /// Removes a server that is on the member list only because `recall` restored it from disk when
+    /// this agent started. This is used when the server's datacenter has been removed. Does nothing
+    /// if the server has answered gossip since it was restored.
     pub async fn forget(&self, name: NodeName) {
         self.send(|answer| Request::Step(Input::Forget(name), answer))
             .await;

@@ -168,7 +168,8 @@ fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<Str
     Some(error.to_string())
 }
 
-/// Sums up the answers of one pool.
+/// Builds the report for an operator's request to list or change the gossip keys. `answers` holds
+/// the reply of each member of one gossip pool.
 fn report(is_wan: bool, answers: Answers) -> PoolReport {
     let nodes = answers.len();
     let mut failed = 0;
@@ -194,9 +195,9 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
                 primary_key,
                 ..
             }) => {
-                // Count how many members have each key. A Tribune agent has at most `KEYS_MAX`
-                // keys. Take at most twice that many from each member, so that a member with a huge
-                // list cannot bloat the result.
+                // Count how many members have each key. Limit the number of keys taken from each
+                // member, so that a member that sends a huge list cannot bloat the result. The
+                // limit is generous: it is twice the capacity of a Tribune agent's keyring.
                 for key in member_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();

@@ -297,9 +297,12 @@ impl Gossip {
             .await
     }
 
-    /// Makes Consul's agents remove this server from their server lists, which they do only when a
-    /// server fails. So this server pretends to fail, and rejoins with the given tags a moment
-    /// after this function returns.
+    /// Makes Consul's agents stop using this node as a server, for example during a migration back
+    /// to Consul.
+    ///
+    /// Those agents drop a server only when it fails, so this node pretends to fail. A moment after
+    /// this function returns, the node rejoins with `tags`. These must not mark it as a server, or
+    /// Consul's agents would use it again.
     ///
     /// # Errors
     /// Fails if this agent has left the pool.

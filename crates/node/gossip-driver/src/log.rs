@@ -22,7 +22,9 @@ pub struct Log {
     not_allowed: HashSet<IpAddr>,
 }
 
-/// The maximum number of disallowed addresses that get a warning. Any others are logged at DEBUG.
+/// Gossip from an address outside `serf_lan_allowed_cidrs` or `serf_wan_allowed_cidrs` is ignored,
+/// with one warning per address. After this many addresses, further ones are logged only at DEBUG,
+/// so that they cannot flood the log.
 pub const NOT_ALLOWED_MAX: usize = 64;
 
 impl Log {

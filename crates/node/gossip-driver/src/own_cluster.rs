@@ -16,15 +16,17 @@ pub const FILE: &str = "cluster-id";
 /// In the `cluster-id` file, this prefix marks the id of the cluster that the agent belonged to
 /// before it switched clusters. Older versions of Tribune ignore this field.
 const EARLIER: &str = "earlier=";
-/// The prefix of the field with the number of servers in the cluster.
+/// In the `cluster-id` file, this prefix marks the number of servers in the cluster, as in
+/// `servers=3`.
 const SIZE: &str = "servers=";
 
 /// What an agent remembers about its cluster across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RememberedCluster {
     pub id: ClusterId,
-    /// If a client agent has switched clusters, the cluster that it belonged to before. The agent
-    /// switches back as soon as a server of that cluster is alive again.
+    /// When all servers of its cluster are gone, a client agent may move to a new cluster that
+    /// seems to have replaced it. This field then holds the old cluster. If one of the old servers
+    /// comes back, the old cluster was only down, and the agent returns to it.
     pub earlier: Option<ClusterId>,
     /// The number of servers in the cluster, as a client agent has recorded it, or 0 if unknown.
     pub size: usize,
@@ -45,7 +47,8 @@ fn parse(text: &str) -> Option<RememberedCluster> {
     let size = field(text, SIZE)
         .and_then(|size| size.parse().ok())
         .unwrap_or_default();
-    // The parser of an id reads the start of the line, and ignores the words that it does not know.
+    // All of `text` can be parsed as the `ClusterId`, because that parser reads the id from the
+    // first word and skips the `earlier=` and `servers=` words after it.
     Some(RememberedCluster {
         id: text.parse().ok()?,
         earlier,

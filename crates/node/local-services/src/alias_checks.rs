@@ -40,7 +40,9 @@ pub struct NodeWatches {
 #[derive(Debug)]
 struct WaitingCheck {
     check: CheckId,
-    /// Tells the registrations of a check apart, so that a result for an earlier one is dropped.
+    /// A check can be registered again under the same id while the catalog is being read for it.
+    /// This number identifies the registration that started the read, so that the result is dropped
+    /// if the check has been replaced since.
     generation: u64,
 }
 

@@ -52,13 +52,14 @@ pub(super) struct Driver {
     pub answers: HashMap<u64, oneshot::Sender<Result<(), RequestError>>>,
     /// The number of requests so far, which is also the id of the latest one.
     pub requests: u64,
-    /// True if the last write was denied for a reason that is normal in a new installation: ACLs
-    /// are not bootstrapped yet, or this agent has just started without a token. The task that
-    /// `propose` starts sets this before `core` learns the write's result.
+    /// True if ACLs denied the last write to the catalog for a reason that is normal in a new
+    /// installation: ACLs are not bootstrapped yet, or this agent has just started without a token.
+    /// Denials are not reported to the operator while this is true.
     pub awaits_token: Arc<AtomicBool>,
     /// True while ACLs deny the registration of this node, or of one of its services or checks.
-    /// `report` sets it when `core` reports a denial, and `step` clears it once nothing is denied.
-    /// A denial while `awaits_token` is true is not reported, and so does not set it.
+    ///
+    /// Denials that are expected in a new installation, before the agent has been given its first
+    /// ACL token, do not set this flag.
     pub denied: watch::Sender<bool>,
 }
 
@@ -138,10 +139,9 @@ impl Driver {
         input: Input,
         name_holder: &mut watch::Receiver<Option<SocketAddr>>,
     ) {
-        // Before `AgentCore` sees the catalog's rows, tell it whether another agent uses this
-        // node's name. Otherwise it could overwrite that agent's services. Gossip detects a
-        // duplicate name before it finds a server, so the conflict is already known when the rows
-        // arrive.
+        // Rows from the catalog make `AgentCore` sync this node's services. If another agent runs
+        // under the same node name, that sync would overwrite the other agent's services. So first
+        // tell `AgentCore` whether gossip has found a duplicate name.
         if matches!(input, Input::Catalog(_)) {
             self.report_name_holder(name_holder);
         }
@@ -161,7 +161,9 @@ impl Driver {
         }
     }
 
-    /// Tells the core the address of the other agent that uses this node's name, if there is one.
+    /// Two agents may be given the same node name by mistake. Passes the other agent's address to
+    /// the `AgentCore` state machine, which then stops writing to the catalog. Passes `None` if
+    /// gossip has found no duplicate.
     fn report_name_holder(&mut self, holder: &mut watch::Receiver<Option<SocketAddr>>) {
         let address = holder
             .borrow_and_update()
@@ -199,7 +201,8 @@ impl Driver {
             self.perform(effect);
         }
         if !self.core.has_denied_items() {
-            // Reset the flag, and notify its receivers only if it was set.
+            // ACLs deny none of this agent's registrations, so set `denied` to false. `take`
+            // returns the old value, so receivers are woken only if the value has changed.
             self.denied.send_if_modified(std::mem::take);
         }
     }

@@ -11,11 +11,13 @@ use tracing::debug;
 use tribune_agent_core::{Downtime, HEARTBEAT_FILE, Heartbeat, REGISTRATIONS_FILE};
 use tribune_os::clock::{since_boot, unix_time};
 
-/// Finds out how long the agent of this data directory was not running, from the heartbeat file, in
-/// which a running agent regularly records the time.
+/// Finds out how long the agent of this data directory was not running. A running agent regularly
+/// records the time in a heartbeat file for this purpose.
 ///
-/// If that file is missing, this function creates it from the modification time of the file of
-/// registered services. Call it before loading those services, which resets that time.
+/// If there is no heartbeat file, the best estimate of when the agent last ran is the time at which
+/// it last saved its registered services. This function takes that from the modification time of
+/// their file, and stores it as the heartbeat. Call it before `read_registrations`, which rewrites
+/// that file and so changes its modification time.
 pub fn establish_downtime(data_dir: &Path) -> Downtime {
     let now = now();
     let last = match fs::read(data_dir.join(HEARTBEAT_FILE)) {
@@ -35,7 +37,8 @@ pub fn establish_downtime(data_dir: &Path) -> Downtime {
     }
 }
 
-/// Records that the agent is running now. This blocks the thread while it writes the file.
+/// Writes the current time to the heartbeat file, so that the agent can tell after a restart how
+/// long it was down. This is blocking I/O.
 pub fn record_now(data_dir: &Path) {
     record(data_dir, now());
 }

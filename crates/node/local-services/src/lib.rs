@@ -69,7 +69,8 @@ enum Message {
     ),
     /// A request for all services and checks, with their tokens.
     Registrations(oneshot::Sender<Vec<Registration>>),
-    /// A request for diagnostics about the runs of a service's checks and of the node's checks.
+    /// A request for statistics on a service's health checks and on the node's checks, such as when
+    /// each last ran, when it runs next, and how often it has failed in a row.
     Runs(ServiceId, oneshot::Sender<BTreeMap<CheckId, WhyRuns>>),
     /// A request for the listeners that a service's proxy opens for its checks.
     ExposedPaths(ServiceId, oneshot::Sender<Vec<ExposePath>>),
@@ -126,13 +127,17 @@ impl RemovedService {
 }
 
 impl Local {
-    /// Starts the task: reads the registrations in the data directory, and registers what the
-    /// settings declare. Without a directory nothing is saved. After `shutdown` the task saves
-    /// everything and ends.
+    /// Starts the background task that runs this agent's health checks and syncs its services to
+    /// the catalog.
+    ///
+    /// First restores the services and checks that were saved in `data_dir`, and registers those
+    /// that `settings` declares. Without a `data_dir`, nothing is saved. When `shutdown` is
+    /// cancelled, the task saves everything and ends.
     ///
     /// # Errors
-    /// If the registrations cannot be read, if a line before the last one is damaged, or if a
-    /// declaration is refused.
+    /// Fails if a service or check in `settings` is refused, or if the file of saved registrations
+    /// is unreadable or damaged. Damage to only the last line of that file is tolerated, because a
+    /// crash during a write can cut that line short.
     pub fn start(
         mut settings: Settings,
         data_dir: Option<&Path>,
@@ -310,7 +315,9 @@ impl LocalRows {
         &self.removed
     }
 
-    /// Records a removal, and forgets the oldest ones if they take too much memory.
+    /// Records that a service was deregistered because a check stayed critical, so that the agent
+    /// can later explain why the service is gone. The oldest records are dropped if the list takes
+    /// too much memory.
     pub fn remember(&mut self, removed: RemovedService) {
         self.removed.push_back(removed);
         while self.removed_bytes() > REMOVED_BYTES_MAX {

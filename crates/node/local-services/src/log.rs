@@ -16,7 +16,9 @@ const KIND_MAINTENANCE: &str = "maintenance";
 /// reload may register thousands of services, and then a single line gives their count instead.
 const LINES_MAX: usize = 20;
 
-/// When the agent starts, logs why checks that passed before it stopped are critical again.
+/// After a reboot or a long stop, the agent discards the saved results of its health checks, so
+/// even checks that were passing may start out as critical. This logs the reason at startup, so
+/// that the operator is not surprised.
 pub(super) fn downtime(downtime: Downtime) {
     let reason = match downtime {
         Downtime::Brief => return,
@@ -93,7 +95,8 @@ struct Line<'a> {
     text: &'static str,
     service: Option<&'a str>,
     check: Option<&'a str>,
-    /// The name of a newly registered service.
+    /// The name of the service if the log line reports a new registration, and `None` in all other
+    /// lines.
     name: Option<&'a str>,
     /// The operator's reason for enabling maintenance mode.
     reason: Option<&'a str>,

@@ -4,7 +4,10 @@ use tribune_pki::AuthorityError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// A value cannot be parsed. The message follows Consul's. Source: recording connect/ca.
+    /// The value of a CA setting cannot be parsed. The message imitates Consul's.
+    ///
+    /// Source: Consul's responses, as recorded in the compatibility test transcript
+    /// `connect/ca.txt`.
     #[error(
         "error decoding config: decoding failed due to the following error(s):\n\n'{key}' {why}"
     )]

@@ -58,7 +58,9 @@ const KEYS: [(&str, Setting); 8] = [
 ];
 
 impl CaSettings {
-    /// The settings for an empty `Config`. `lifetimes` comes from the configuration files.
+    /// Returns the CA settings that apply if the operator has set nothing through the CA
+    /// configuration API. `lifetimes` holds the certificate lifetimes from the server's
+    /// configuration files, and all other settings get their defaults.
     pub fn of_files(lifetimes: Lifetimes) -> CaSettings {
         CaSettings {
             lifetimes,
@@ -121,10 +123,13 @@ impl CaSettings {
         ))
     }
 
-    /// Checks that the CA settings that an operator has submitted are within their limits.
+    /// Checks that the CA settings that an operator has submitted through the API are within their
+    /// limits.
     ///
-    /// `file_lifetimes` are the lifetimes from the server's configuration files. A leaf certificate
-    /// lifetime below the minimum is accepted only if it equals the one in those files.
+    /// `file_lifetimes` are the lifetimes from the server's configuration files, which serve as
+    /// defaults. The files allow a shorter leaf lifetime than the API does. Their value is
+    /// therefore exempt from the minimum, or else a request that does not even set that lifetime
+    /// would be refused.
     pub fn check(&self, file_lifetimes: Lifetimes) -> Result<(), &'static str> {
         let Lifetimes { leaf, root } = self.lifetimes;
         if leaf < LEAF_TTL_MIN && leaf != file_lifetimes.leaf {
@@ -191,9 +196,9 @@ impl CaSettings {
             );
         }
 
-        // `active` is the CA's current signing root. `has_own_key` is true if it uses the private
-        // key that the operator supplied in these settings. `has_own_root` says the same of its
-        // certificate.
+        // The operator may supply a private key and a root certificate in these settings. Record
+        // for each of the two whether `active`, the root with which the CA currently signs, uses
+        // it.
         let own_key = keys::pkcs8(&self.private_key);
         SharedSettings {
             values,
@@ -224,9 +229,8 @@ impl CaSettings {
             return Ok(built_in::root_row(created)?);
         }
 
-        // The operator's `RootCert` must be a single certificate with this cluster's id in its
-        // SPIFFE URI, `spiffe://<id>.consul`. Read that id with `cluster_of`, because
-        // `trust_domain_id` would substitute the nil UUID for an id that is not a UUID.
+        // The operator's `RootCert` must be a single certificate whose SPIFFE URI is
+        // `spiffe://<id>.consul`, where `<id>` is the same as in the root that it replaces.
         let is_single_root_of_cluster =
             built_in::cluster_of(pem) == Some(cluster) && pem.matches("-----BEGIN").count() == 1;
         match key {

@@ -10,9 +10,15 @@ use tribune_state::mesh_ca::CaRoot;
 
 use crate::CaError;
 
-/// Creates the root of a datacenter that has become the primary, in the trust domain of the root
-/// certificate `earlier_root`. If `name` is given, the new root has that name and reuses the key of
-/// `own_root`. Otherwise it gets a new name and a new key.
+/// Creates the CA root of a secondary datacenter that has become the primary.
+///
+/// `earlier_root` is the old primary's root certificate, whose trust domain the new root keeps.
+/// `own_root` holds the private key with which this datacenter has signed so far.
+///
+/// If this datacenter has signed with an intermediate certificate, pass that certificate's subject
+/// as `name`. The new root then reuses that name and the private key, so that peers that trust only
+/// the old root can still verify new certificates through the intermediate. If `name` is `None`,
+/// the root gets a new name and a new key.
 ///
 /// # Errors
 /// Fails if `earlier_root` has no trust domain, or if the certificate cannot be created.

@@ -30,7 +30,9 @@ pub struct CounterFamily(pub(super) Arc<Family>);
 pub(super) struct Family {
     pub name: &'static str,
     pub label: &'static str,
-    /// Tells the number of the current reporting interval.
+    /// Metrics are collected and reported in consecutive time intervals. This is the number of the
+    /// current one. Each new counter gets a handle to it, to know in which interval an increment
+    /// falls.
     pub epoch: Arc<Epoch>,
     /// The counter for each value of the label.
     pub counters: ArcSwap<HashMap<Arc<str>, Counter>>,
@@ -61,7 +63,9 @@ impl Family {
             .unwrap_or_else(|| self.insert_counter(OTHER))
     }
 
-    /// Replaces the map with a copy that has a counter for `value`, and returns that counter.
+    /// Adds a counter for the label value `value`, and returns it. Other threads read the map
+    /// `counters` without a lock, so this swaps in an extended copy instead of changing the map in
+    /// place.
     fn insert_counter(&self, value: &str) -> Counter {
         let id = Id {
             name: self.name,
@@ -88,7 +92,9 @@ impl Family {
         let counters = self.counters.load_full();
         let mut idle: Vec<&Arc<str>> = Vec::new();
         for (value, counter) in counters.iter() {
-            // `fold` returns for how many intervals in a row the counter was not incremented.
+            // Prepare the counter for the next reporting interval. The call also returns for how
+            // many intervals in a row the counter was not incremented. Counters that have been idle
+            // for too long are collected in `idle`, and removed below.
             let idle_intervals = counter.0.fold(next);
             if idle_intervals >= IDLE_INTERVALS_MAX {
                 idle.push(value);

@@ -52,7 +52,9 @@ impl fmt::Debug for Registry {
 struct Shared {
     epoch: Arc<Epoch>,
     metrics: Mutex<Metrics>,
-    /// The number of complete intervals.
+    /// Metrics are collected in consecutive time intervals. This channel holds how many intervals
+    /// have ended, and so wakes its subscribers whenever a new set of values is ready to be
+    /// reported.
     ended: watch::Sender<usize>,
 }
 

@@ -12,7 +12,8 @@ use std::time::Duration;
 use super::QUANTILES;
 use super::series::{Aggregate, Series, Slot, count_as_f64};
 
-/// Records measurements. Clones share the sample.
+/// A metric that records the distribution of measurements, such as latencies, in a histogram. All
+/// clones record into the same histogram.
 #[derive(Clone, Debug)]
 pub struct Sample(pub(super) Arc<Series>);
 

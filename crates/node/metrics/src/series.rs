@@ -23,8 +23,10 @@ pub(super) struct Id {
     pub labels: Labels,
 }
 
-/// The number of the current reporting interval. Each metric has two `Slot`s for its values, and
-/// writes to one in even intervals and to the other in odd intervals.
+/// Metrics are collected in consecutive time intervals, and this is the number of the current one.
+///
+/// Each metric has two `Slot`s, and the parity of this number selects the one that receives new
+/// values. The other slot keeps the values of the previous interval, so that reports can read them.
 #[derive(Debug, Default)]
 pub(super) struct Epoch(pub AtomicUsize);
 
@@ -95,7 +97,8 @@ pub(super) struct Series {
     pub id: Id,
     pub epoch: Arc<Epoch>,
     slots: [Slot; 2],
-    /// The number of values from the intervals before the two in `slots`.
+    /// The number of older values. `slots` counts only the values of the current and the previous
+    /// reporting interval, so this is needed to compute the all-time count.
     earlier_count: AtomicU64,
     /// The sum of all older values. `slots` holds only the values of the current and the previous
     /// reporting interval.

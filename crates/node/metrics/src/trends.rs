@@ -35,7 +35,8 @@ struct ServiceHistory {
     /// `changes` contains every change to the services' instance counts since this time. It is
     /// `None` until the counts are first recorded.
     since_s: Option<u64>,
-    /// The latest counts of each service, by the hash of its name.
+    /// The latest number of passing and total instances of each service, by the hash of the
+    /// service's name.
     current: HashMap<u64, Counts>,
     /// The recent changes to the number of passing and total instances of each service, oldest
     /// first.
@@ -91,8 +92,9 @@ impl Trends {
         } = &mut *lock(&self.services);
         let old = std::mem::replace(current, new);
         let Some(complete_since_s) = since_s else {
-            // Instance counts are being recorded for the first time, so there are no earlier counts
-            // to compare them with.
+            // This function records how each service's number of instances has changed since the
+            // previous call. This is the first call, so there are no changes to record. Only note
+            // that the history begins now.
             *since_s = Some(time_s);
             return;
         };
@@ -139,7 +141,9 @@ impl Trends {
             .rev()
             .take_while(|change| change.time_s > start_s);
         for change in newest_first.filter(|change| change.service == service) {
-            // The points stay sorted even if the clock was set back.
+            // We walk backwards through the service's history, so each point must be no later than
+            // the one before. Enforce that with `min`, because the timestamps are out of order if
+            // the system clock was set back.
             time_s = time_s.min(change.time_s);
             points.push(point(time_s, counts));
             counts = change.before;

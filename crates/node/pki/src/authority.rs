@@ -180,8 +180,9 @@ impl Authority {
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
         let signed = self.sign_as_issuer(draft.der())?;
 
-        // Check that peers would accept the certificate, even at its last valid moment. An
-        // intermediate is skipped, because `verify` accepts only a certificate of a TLS client.
+        // Check that peers would accept the new certificate from a TLS client. Check it as of its
+        // expiry time, to be sure that it works until then. An intermediate CA certificate is not
+        // meant for TLS clients and would always fail this check, so skip it.
         if spec.used_by != LeafUse::Intermediate
             && let Err(error) = self.verify(&signed, params.not_after)
         {
@@ -268,7 +269,8 @@ impl Authority {
             })
     }
 
-    /// Verifies `leaf` as a peer that trusts only this CA would at the time `at`.
+    /// Checks whether `leaf` is a valid TLS client certificate at the time `at`, with this CA as
+    /// the only trusted root.
     fn verify(&self, leaf: &CertificateDer<'_>, at: OffsetDateTime) -> Result<(), rustls::Error> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone())?;
@@ -284,8 +286,9 @@ impl Authority {
 /// # Errors
 /// If the request is invalid, or that key has not signed it.
 pub fn requested_key(der: &[u8]) -> Result<rcgen::SubjectPublicKeyInfo, rcgen::Error> {
-    // rcgen verifies the signature. Its own copy of the key is not used, because it infers the
-    // curve from the signature's hash: a P-384 key with SHA-256 would be labelled as P-256.
+    // Use rcgen's parser only to verify the request's signature, and extract the public key
+    // separately below. That parser guesses the key's curve from the signature's hash algorithm, so
+    // it would label a P-384 key as P-256 if the request was signed with SHA-256.
     CertificateSigningRequestParams::from_der(&der.into())?;
     let (_, request) = X509CertificationRequest::from_der(der)
         .map_err(|_| rcgen::Error::CouldNotParseCertificationRequest)?;

@@ -43,9 +43,9 @@ pub struct CertificateRequest {
     pub datacenter: String,
     /// The agent's ACL token, which must have `node:write`.
     pub caller: Caller,
-    /// Set if the agent is new, and asks the server to create the ACL token in `caller` for it. The
-    /// tuple holds:
-    /// - a setup token, which all new machines share, and which allows adding nodes;
+    /// Set if the agent has no ACL token yet. The agent then makes up a secret and sends it in the
+    /// field `caller`, and the server creates a token with that secret. The tuple holds:
+    /// - a setup token, which all new machines share, and which authorizes the creation;
     /// - the id of the agent's node.
     pub new_node: Option<(Caller, String)>,
     /// A PKCS #10 signing request, which proves that the agent has the private key.
@@ -124,12 +124,11 @@ pub fn cluster_of(root: &str) -> Option<Uuid> {
     cluster_id.parse().ok()
 }
 
-/// Returns the `<id>` of the trust domain `<id>.consul` for certificates that are signed by `root`,
-/// or by the roots that later replace it. Returns `None` if the root has no SPIFFE URI.
+/// Returns the `<id>` in the URI `spiffe://<id>.consul` of the root certificate `root`, or `None`
+/// if the root has no SPIFFE URI. New certificates use this id in their trust domain.
 ///
-/// The id is the root's cluster id. If an imported root has an id that is not a UUID, the nil UUID
-/// takes its place. Do not change this rule: all versions of Tribune must compute the same trust
-/// domain.
+/// An imported root may have an `<id>` that is not a UUID. The result is then the nil UUID. Do not
+/// change this rule, because all versions of Tribune must compute the same trust domain.
 pub fn trust_domain_id(root: &str) -> Option<Uuid> {
     let has_spiffe_uri = CertificateInfo::parse_pem(root.as_bytes())
         .iter()

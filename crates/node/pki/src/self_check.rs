@@ -10,8 +10,9 @@ use crate::server_port::verify_chain;
 /// it waits for the other. TLS 1.2 needs four.
 const FLIGHTS_MAX: usize = 6;
 
-/// Explains why agents with the same TLS settings would refuse this agent. Returns `None` if they
-/// would accept it, or if there is no certificate or no CA to test.
+/// Tests this agent's certificate against the agent's own CA, without using the network. If the
+/// test fails, other agents that trust the same CA would refuse the certificate too, and the result
+/// explains why. Returns `None` if the test passes, or if there is no certificate or no CA to test.
 pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
     let certificate = tls.settings.own.0.borrow().clone()?;
     if tls.settings.roots.is_empty() {

@@ -98,7 +98,9 @@ impl PortTls {
         let algorithms = provider.signature_verification_algorithms;
         let name = ServerName::try_from(server_name.clone())
             .map_err(|_| Error::General(format!("{server_name:?} is not a DNS name")))?;
-        // The handshake accepts a certificate from any CA. `admit` verifies it afterwards.
+        // Accept any client certificate during the TLS handshake. The rules for the certificate
+        // depend on the kind of connection, such as Raft or a client agent's requests, and the peer
+        // announces that only after the handshake. `admit` verifies the certificate then.
         let mut acceptor = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(Arc::new(LaterVerifier { algorithms }))
@@ -194,8 +196,12 @@ impl PortTls {
         }
     }
 
-    /// Verifies a peer's certificates against the configured CAs, and then against the built-in CA
-    /// where that is allowed.
+    /// Verifies a peer's certificate chain against the CAs in this agent's configuration.
+    ///
+    /// With `auto_encrypt`, client agents get their certificates from the cluster's built-in CA
+    /// instead, whose roots are `built_in`. So if `auto_encrypt` is on and the configured CAs do
+    /// not know the certificate, the built-in CA is tried as a fallback. A peer that connects as a
+    /// server must always have a certificate from a configured CA.
     fn verify_peer(
         &self,
         chain: &[CertificateDer<'_>],
@@ -227,8 +233,10 @@ impl PortTls {
             (Err(TlsFault::OtherCa), _) if has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now)
             }
-            // The expired certificate may be just a cross-signed one in the peer's chain. So try
-            // again with only the peer's own certificate and the roots of the built-in CA.
+            // With `auto_encrypt`, a client agent's chain may include cross-signed certificates
+            // that link the built-in CA's current root to older roots. One of those may have
+            // expired while the agent's own certificate is still valid. We have the current root
+            // and need no such link, so try again with only the agent's own certificate.
             (Err(TlsFault::Expired), Purpose::Requests) if has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now).or(Err(TlsFault::Expired))
             }

@@ -20,8 +20,9 @@ impl Validity {
         }
     }
 
-    /// If `signer` issued this certificate, makes the certificate's validity start no earlier than
-    /// the validity of `signer`.
+    /// A certificate cannot be used before the CA certificate that issued it is valid. So if
+    /// `signer` is the issuer, this returns a validity period that starts no earlier than that of
+    /// `signer`.
     #[must_use]
     pub fn below(mut self, signer: &CertificateInfo) -> Validity {
         if signer.subject == self.issuer {
@@ -72,14 +73,18 @@ impl<T> Default for EarlyCertificate<T> {
 }
 
 impl<T: Clone> EarlyCertificate<T> {
-    /// Returns the certificate to switch to. This is `new` if it is valid now. Otherwise it is the
-    /// certificate that an earlier call set aside as not yet valid, if that has become valid.
+    /// Decides which certificate the agent should use after a server has issued the certificate
+    /// `new`.
     ///
-    /// If neither is valid and the agent has no usable certificate, returns `new` anyway. This
-    /// machine's clock may be the wrong one, and then peers accept `new`.
+    /// Returns `new` if it is valid by this machine's clock. If that clock is behind, a fresh
+    /// certificate seems to start in the future, so this type stores it for later. A later call
+    /// returns the stored certificate once it has become valid.
+    ///
+    /// If no certificate is valid and the agent has no usable one either, returns `new` anyway.
+    /// Peers will accept it if only this machine's clock is wrong.
     ///
     /// # Errors
-    /// If neither is valid, and the agent should keep the certificate that it uses.
+    /// Fails if no certificate is valid, and the agent should keep the one that it is using.
     pub fn choose(
         &mut self,
         new: T,
@@ -93,16 +98,20 @@ impl<T: Clone> EarlyCertificate<T> {
         }
     }
 
-    /// Returns `new` if it is valid now, or else the certificate that an earlier call set aside, if
-    /// that is valid now. If neither is, fails and sets aside the one that becomes valid first.
+    /// Returns the freshly issued certificate `new` if it is valid by this machine's clock.
+    ///
+    /// If that clock is behind, every fresh certificate seems to start in the future. So this
+    /// function stores the one that becomes valid first in `set_aside`, and fails. A later call
+    /// returns the stored certificate once it has become valid.
     fn choose_valid(&mut self, new: T, validity: Validity, now_s: i64) -> Result<T, WrongDate> {
         if validity.contains(now_s) {
             self.set_aside = None;
             return Ok(new);
         }
 
-        // Drop the certificate that was set aside for later use if it has expired, or if it is from
-        // another CA than `new`.
+        // `set_aside` may hold a certificate from an earlier call, which was not valid yet and was
+        // stored until it would be. Discard it if it has expired. Also discard it if `new` has a
+        // different issuer, because the CA has then changed.
         if let Some(old) = &self.set_aside
             && (old.validity.has_expired(now_s) || old.validity.issuer != validity.issuer)
         {

@@ -232,8 +232,9 @@ impl CheckVerifier {
         CheckVerifier::build(check, verifies_host_names)
     }
 
-    /// Creates a verifier that runs `check`, and also verifies the name of a server unless the
-    /// server is dialled by its IP address.
+    /// Creates a verifier that leaves it to the function `check` to decide whether a certificate
+    /// chain is trusted. When connecting to a server by host name, the verifier also requires that
+    /// the certificate was issued for that name.
     pub fn with_host_names(check: Box<Check>) -> Arc<CheckVerifier> {
         let verifies_host_names = true;
         CheckVerifier::build(check, verifies_host_names)

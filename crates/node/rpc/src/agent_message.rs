@@ -40,7 +40,9 @@ pub struct Greeting {
 pub enum Hop {
     /// A client agent asks its server to relay the connection to the server at this address.
     To(SocketAddr),
-    /// A server of another datacenter has dialled, for itself or for one of its agents.
+    /// Tells the receiving server that the connection comes from a server in another datacenter.
+    /// That server either sends its own requests, or relays those of a client agent, which cannot
+    /// reach other datacenters directly.
     FromServer,
 }
 
@@ -79,8 +81,9 @@ pub enum AgentWork {
     Signal(Signal),
     /// Return why there is no leader.
     WhyNoLeader,
-    /// Read on behalf of the agent itself, exempt from the configured rate limits. A server of an
-    /// earlier version does not know this variant.
+    /// A read that the agent makes for its own needs, and that is exempt from the configured rate
+    /// limits. If the server is too old to know this variant, the agent repeats the request as a
+    /// plain `Read`.
     OwnRead(AgentRead),
     /// Download a backup of the state in chunks. The number identifies the backup, and the
     /// `ExportStep` says whether to begin it or to return a chunk.
@@ -104,11 +107,15 @@ pub enum AgentWork {
         /// agent needs that signature to pass the list on to other agents during an outage.
         wants_seals: bool,
     },
-    /// The write of another agent, which a secondary datacenter passes on to the primary.
+    /// A write that a server in a secondary datacenter forwards to the primary datacenter. The
+    /// `Origin` is the write's original id, so that a retry is applied only once.
     WriteOf(Origin, Command, Write),
-    /// A write that a server in a secondary datacenter forwards to the primary datacenter. `Origin`
-    /// is set if the server received the write from another agent. If the receiving datacenter is
-    /// not the primary, it refuses the write and reports which datacenter is.
+    /// A write that a server in a secondary datacenter forwards to the primary datacenter. If the
+    /// receiving datacenter is not the primary, it refuses the write and reports which datacenter
+    /// is.
+    ///
+    /// If the forwarding server got the write from another agent, the `Origin` is the id that this
+    /// agent gave the write. It ensures that a retry is applied only once.
     WriteIfOwner(Option<Origin>, Command, Write),
 }
 
@@ -137,7 +144,7 @@ pub struct AgentRead {
 pub struct AnswerHead {
     /// The number of the request that is being answered.
     pub number: u64,
-    /// The kind of content that follows this head.
+    /// Says how to decode the bytes that follow this header in the server's message.
     pub content: Content,
     /// The log position of the server's state after it produced the answer.
     pub at: u64,
@@ -152,7 +159,9 @@ pub struct AnswerHead {
 pub enum Content {
     /// One part of a long answer. More parts follow.
     Part,
-    /// The answer to a read, or its last part, from [`tribune_state::codec::encode_answer`].
+    /// The answer to a read, encoded with [`tribune_state::codec::encode_answer`]. A long answer is
+    /// split into several messages. The last of them has this kind, and all earlier ones have the
+    /// kind `Part`.
     Rows,
     /// A whole [`Reply`], or its last part.
     Reply,

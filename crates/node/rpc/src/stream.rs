@@ -56,7 +56,8 @@ impl Stream {
                 socket
             }
         };
-        // `from_std` registers a duplicate of the descriptor with the current runtime.
+        // A tokio socket is tied to the runtime in which it was created. To move it, duplicate its
+        // file descriptor and create a new socket from the duplicate in the current runtime.
         let duplicate = socket.as_fd().try_clone_to_owned()?;
         *socket = TcpStream::from_std(duplicate.into())?;
         Ok(())

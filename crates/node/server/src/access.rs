@@ -50,7 +50,9 @@ pub(super) async fn permissions(
         ..Read::of(&caller)
     };
     let rules = <dyn Cluster>::read(server, query::own_rules(), read).await?;
-    // Compile the token's rules with this server's default policy, not the leader's.
+    // The default ACL policy is a setting of each server, and `rules` carries that of the server
+    // that answered. Replace it with this server's own, so that the permissions do not depend on
+    // which server looked up the token.
     Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
 }
 
@@ -72,10 +74,9 @@ const LEVEL_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Checks that the caller's token allows `signal`, a request for data that only the leader holds in
 /// memory. Returns `Ok(true)` if it does, and an error if it does not.
 ///
-/// Returns `Ok(false)` if `signal` renews a session that does not exist. The required permission
-/// depends on the session's node, so it cannot be checked in that case. For a caller with
-/// unrestricted permissions, the session is not looked up, and the leader reports a missing session
-/// instead.
+/// To check the renewal of a session, this function may have to look up the session's node. It
+/// returns `Ok(false)` if it finds that the session does not exist. The request should then be
+/// answered with "not found".
 pub(super) async fn check_signal(
     server: &Server,
     signal: &Signal,
@@ -123,9 +124,9 @@ pub(super) async fn filter_reports(
 ) -> Result<(), ClusterError> {
     let permissions = permissions(server, caller, Consistency::Stale).await?;
     let filter = RowFilter::new(&permissions);
-    // The leader counts calls for each pair of source and destination service, and counts pairs
-    // beyond its limit under the name `WILDCARD`. Anyone may see that name, because it reveals only
-    // that the limit was reached.
+    // The leader counts the calls between each pair of services, but tracks only a limited number
+    // of pairs. It adds the calls of all further pairs to entries that have `WILDCARD` in place of
+    // a service name. That placeholder reveals no real name, so anyone may see it.
     let is_visible = |name: &str| name == WILDCARD || filter.shows(Resource::Service, name);
     match outcome {
         SignalOutcome::Reports(reports, _) => {

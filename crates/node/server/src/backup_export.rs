@@ -21,8 +21,8 @@ pub(crate) const EXPORTS_MAX: usize = 8;
 /// must include. This is how often it checks.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Starts a backup of this server's state, once that state is as recent as `read` requires. Fails
-/// with `AnswerTooLong` if this server does not catch up in time.
+/// Starts a backup of this server's state. If this server lags behind, first waits until its state
+/// is as recent as the consistency mode of `read` requires, and fails if that takes too long.
 pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, ClusterError> {
     let shared = &server.shared;
     server
@@ -30,7 +30,9 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
         .await?
         .require(Resource::Acl.write(""))?;
 
-    // Any small query would do, because only the log position of the answer matters.
+    // Find out up to which log position this server must have applied entries before it takes the
+    // backup. To do so, run a cheap query with the requested consistency, and keep only the log
+    // position of its answer.
     let required_position = server
         .ask(Query::ConnectRoots, Read { wait: None, ..read })
         .await?
@@ -45,14 +47,18 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     }
 
     let view = server.view();
-    // Decide whether the backup includes secrets, such as the CA's private keys. With ACLs enabled,
-    // it always does. With ACLs disabled, anybody may take a backup. The secrets are then included
-    // only if the cluster uses the service mesh, which cannot work after a restore without them.
+    // Decide whether the backup includes secrets, such as the CA's private keys.
+    //
+    // With ACLs enabled, only privileged callers can take a backup, so the secrets are always
+    // included. With ACLs disabled, anybody can take one, so the secrets are normally left out. A
+    // cluster that uses the service mesh accepts the risk and includes them, because the mesh could
+    // not work after a restore without the CA's keys.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
-    // If ACLs are disabled but the state still holds ACL data, then ACLs used to protect the CA's
-    // private keys and the tokens. Leave those secrets out of the backup, because anybody could
-    // otherwise download them.
+    // If the state holds ACL data although ACLs are disabled, then ACLs were enabled in the past.
+    // The CA's private keys and the tokens were protected at that time, and switching ACLs off must
+    // not let anybody download them. So leave them out of the backup, even if the cluster uses the
+    // mesh.
     let has_acl_data = || view.acl().all().next().is_some();
     let has_unprotected_mesh = has_mesh && !has_acl_data();
     let has_secrets = shared.acl().settings.is_enabled || has_unprotected_mesh;
@@ -62,7 +68,9 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     Export::of(view, shared.role().term, has_secrets, permit).await
 }
 
-/// The unfinished backups of one client agent, starting with the most recently used.
+/// The backups that one client agent is downloading from this server. The agent fetches a backup in
+/// parts, with one request per part, so the server keeps the backup here between requests. The most
+/// recently requested backup comes first.
 #[derive(Default)]
 pub(super) struct AgentExports(Mutex<VecDeque<UnfinishedExport>>);
 

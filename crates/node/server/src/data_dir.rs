@@ -59,7 +59,8 @@ pub struct DataDirOptions {
     pub node: NodeName,
     /// The node id from the agent's configuration, if one is set.
     pub node_id: Option<Uuid>,
-    /// The names of the files that may be missing, from -accept-missing.
+    /// The agent refuses to start if a file has disappeared from its data directory. These are the
+    /// files whose loss the operator has accepted with the flag `-accept-missing`.
     pub accepted: Vec<String>,
     /// True for a client agent, which has no log.
     pub is_client: bool,
@@ -113,7 +114,8 @@ pub enum DataDirError {
         file: PathBuf,
         /// The value of `-accept-missing` that accepts the loss of this file.
         name: &'static str,
-        /// The part of the message that describes the contents of the missing file.
+        /// A phrase for the error message that tells the operator what the missing file was for,
+        /// such as "which identifies the agent".
         holds: &'static str,
         /// The end of the error message, which says how the agent would continue without the
         /// missing file.
@@ -233,11 +235,13 @@ impl DataDir {
         Ok(())
     }
 
-    /// Records the state of the files at a clean stop, so that the next start can verify it. Call
-    /// this after the last write to the directory.
+    /// At a clean stop, saves in `identity.json` the name of the newest Raft log segment and the
+    /// length of the file of registered services. The next start compares them with the directory
+    /// to detect lost data. Call this after the last write to the directory.
     ///
     /// # Errors
-    /// Fails if the identity cannot be written.
+    /// Fails if `identity.json` cannot be written, or if somebody has removed the directory or the
+    /// Raft log.
     pub fn record_stop(mut self) -> Result<(), DataDirError> {
         if !self.root.is_directory_in_place() {
             return Err(DataDirError::Removed {
@@ -253,8 +257,9 @@ impl DataDir {
         if removed.is_none() {
             self.identity.newest_log_file = newest_log_file(&self.disk)?;
         }
-        // Save the identity even if the log was removed, so that the next start reports the missing
-        // log instead of starting without data.
+        // Save `identity.json` even if somebody has deleted the Raft log while the server was
+        // running. That file records that this directory should contain a log. The next start then
+        // reports the log as missing, instead of silently starting without data.
         self.identity.save(&mut self.root)?;
         match removed {
             Some(path) => Err(DataDirError::Removed { path }),
@@ -311,10 +316,9 @@ fn identity_for_start(
         return Ok(Identity::fresh(node_id_to_keep));
     };
     let is_log_lost = accepted_loss.is_some();
-    // `saved` is this agent's identity from its last run. Reuse it unless the agent is a server
-    // that has to start with an empty Raft log. Such a server has forgotten its votes and entries,
-    // so it must not keep its Raft id. If `saved.is_complete` is set, `check_files` has already
-    // checked for missing files.
+    // `saved` holds this agent's ids from its last run. Reuse them unless the agent is a server
+    // that has to start with an empty Raft log. That server has forgotten its votes and entries, so
+    // it must not keep its Raft id.
     if !is_log_lost && (saved.is_complete || options.is_client || has_log(path)) {
         return Ok(saved);
     }
@@ -370,12 +374,15 @@ fn check_without_identity(
     Ok(Some(IDENTITY_FILE))
 }
 
-/// Part of the error message for a missing Raft log. `DataDirError::Missing` uses it to build the
-/// text "PATH is missing, or has no wal- file: ...".
+/// Completes the error message for a missing Raft log, after the words "PATH is missing, ". The
+/// log's segment files have names that start with `wal-`.
 const MISSING_LOG_TEXT: &str = "or has no wal- file: it contains all keys, sessions and services";
 
-/// Checks that no file is missing from a data directory that has an `identity.json`. If the log is
-/// missing and `-accept-missing` allows that, returns the name of the log directory.
+/// Checks that no file is missing from a data directory that has an `identity.json`. A missing file
+/// is an error, unless the operator has accepted its loss with `-accept-missing`.
+///
+/// Returns `Some(LOG_DIR)` if the server will start without its Raft log, so that the caller can
+/// log a warning and give the server a new Raft id. Otherwise returns `None`.
 fn check_files(
     path: &Path,
     identity: &Identity,

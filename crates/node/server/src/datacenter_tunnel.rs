@@ -45,7 +45,9 @@ pub(super) async fn pass_on(
     session.while_allowed(Box::pin(relay)).await
 }
 
-/// Connects to the server at `address`, and forwards the agent's greeting to it.
+/// Opens the second half of a tunnel from a local client agent to another datacenter. Connects to
+/// the remote server at `address`, and sends it `greeting`, the first message that the client agent
+/// sent, as if the agent had connected directly.
 async fn open(
     settings: &CallSettings,
     greeting: &Greeting,
@@ -53,8 +55,9 @@ async fn open(
 ) -> io::Result<OpenConnection> {
     let not_in_pool = || io::Error::other("it is not in the WAN pool");
     let (pool, access) = settings.wan.as_ref().ok_or_else(not_in_pool)?;
-    // Refuse the connection if several clusters share the datacenter's name. This server must check
-    // that, because older client agents do not.
+    // If several clusters use the name of the destination datacenter, the connection could reach
+    // the wrong cluster, so refuse it. Current client agents notice this before they ask for a
+    // tunnel, but those of older versions do not.
     if let Some(conflict) = pool
         .name_conflicts()
         .iter()

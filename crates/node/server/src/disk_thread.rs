@@ -20,7 +20,8 @@ use crate::job_queue::{JobSender, ReplicaJob};
 /// A job for the disk thread.
 pub(crate) enum DiskJob {
     Log(LogJob),
-    /// The result of filling the next log segment in advance, which another thread does.
+    /// A helper thread creates the Raft log's next segment file in advance and fills it with
+    /// zeroes, so that later appends are fast. This job reports that thread's result.
     Prefilled(Result<(), DiskError>),
     /// Clients have queued new writes, so run the consensus core on this thread to process them.
     Turn,
@@ -34,14 +35,16 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The state of the thread that writes the log.
 pub(crate) struct DiskThread<D: Disk> {
     writer: LogWriter<D>,
-    /// A second handle to the log directory, for the threads that fill the next segment in advance.
+    /// A second handle to the log directory. It is cloned for each helper thread that creates the
+    /// Raft log's next segment file before the log needs it.
     disk: D,
     jobs: Receiver<DiskJob>,
     /// Sends jobs to this thread. The helper threads that create the log's next segment file in
     /// advance use it to report their results.
     pub job_sender: Sender<DiskJob>,
-    /// The queue of inputs for Raft and the state machine. Through `replica.turns`, this thread can
-    /// also process that queue itself, instead of waking another thread.
+    /// The queue of jobs for Raft and the state machine. Any of several threads may process that
+    /// queue, and `replica.turns` ensures that only one does so at a time. This thread does it
+    /// between disk jobs, because that is cheaper than waking another thread.
     replica: JobSender,
     clock: Clock,
 }
@@ -88,10 +91,9 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
             match self.jobs.recv_timeout(remaining)? {
-                // A client's write has asked this thread to run Raft and the state machine. Only
-                // one `DiskJob::Turn` is queued at a time, which a flag ensures.
-                // `take_on_disk_thread` does the work, and also clears that flag, so that the next
-                // write queues a new job.
+                // `DiskJob::Turn` asks this thread to run Raft and the state machine on newly
+                // queued client writes. This thread has to append those writes to the log anyway,
+                // so doing both here saves waking another thread.
                 DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
                 job => return Ok(job),
             }
@@ -99,15 +101,20 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         Err(RecvTimeoutError::Timeout)
     }
 
-    /// Carries out jobs. The most recently started prefill thread is stored in `prefill_thread`.
+    /// Carries out disk jobs until the thread is told to stop, or a fatal error occurs.
+    ///
+    /// Some jobs start a helper thread that creates the log's next segment file in advance. The
+    /// latest helper's handle is stored in `prefill_thread`, so that the caller can wait for it
+    /// before closing the log.
     fn run_until_stopped(
         &mut self,
         prefill_thread: &mut Option<JoinHandle<()>>,
     ) -> Result<(), AppendError> {
         loop {
-            // Record that this thread is idle while it waits for a job. Incoming writes are
-            // normally processed on this thread. If it has been marked as busy with the disk for
-            // too long, they wake the Raft thread instead.
+            // Publish whether this thread is idle or busy with the disk. Code that queues a
+            // client's write reads this to choose which thread should run Raft for the write. It
+            // prefers this thread, but wakes the dedicated Raft thread if this one has been busy
+            // for too long.
             self.replica.turns.set_disk_busy(false);
             let wait = self.writer.wait_max().unwrap_or(IDLE_INTERVAL);
             let job = self.next_job(wait);
@@ -127,7 +134,8 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
                     // Queue the event for Raft. Use `push`, which does not wake the Raft thread,
                     // because this thread processes the queue itself in the next statement.
                     replica.push(ReplicaJob::Input(Input::Log(event)));
-                    // Run the replica on this thread, so that it handles the event at once.
+                    // Process Raft's job queue, including the log event that was just pushed, right
+                    // here on the disk thread. That is faster than waking the Raft thread to do it.
                     replica.turns.take();
                 }
                 LogOutput::Prefill(plan) => *prefill_thread = start_prefill(plan, disk, job_sender),

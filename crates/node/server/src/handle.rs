@@ -50,16 +50,14 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Source: Consul 2.1 documentation, "Leave a datacenter".
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// Explains a "no leader" error in a cluster that does have a leader. During a migration, the
-/// cluster refuses all but stale reads while Consul's servers may be in charge.
+/// During a migration, this cluster refuses all but stale reads while Consul's servers may have
+/// newer data. It reports that as a "no leader" error, even if it has a leader. This text is added
+/// to the error to give the real reason.
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
-/// The explanation that is added to a "no leader" error if the leader really is unreachable.
-///
-/// During a migration from Consul, a cluster with a healthy leader also refuses reads with "no
-/// leader" if Consul's servers may have newer data. To tell the two cases apart, this server sends
-/// the leader a test query that is never refused for that reason.
+/// The explanation that is added to a "no leader" error if this server has sent the leader a test
+/// query, and got no answer in time.
 const LEADER_SILENT: &str =
     "no leader answers this server in time. Run `tribune status` on the other servers";
 

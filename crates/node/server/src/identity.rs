@@ -20,10 +20,13 @@ pub struct Identity {
     /// Identifies the Raft log in this data directory. A new log gets a new value. The upper 64
     /// bits are the server's Raft id.
     pub incarnation: Uuid,
-    /// The new value for the field `incarnation` while `tribune recover` is giving this server a
-    /// new Raft id. It is moved to `incarnation` only once the Raft log contains the new id. If the
-    /// recovery crashes at any point, `identity.json` and the log can therefore still agree on the
-    /// server's id.
+    /// `tribune recover` gives this server a new Raft id, which must be written both to the Raft
+    /// log and to `identity.json`. This field holds the UUID of the new id while that is in
+    /// progress.
+    ///
+    /// If the recovery crashes, the next start looks for the new id in the log. If it is there,
+    /// this UUID replaces `incarnation`, the UUID from which the Raft id is derived. Otherwise this
+    /// UUID is discarded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered: Option<Uuid>,
     /// How many times an agent has started with this directory.
@@ -31,11 +34,14 @@ pub struct Identity {
     /// True once all other files of the data directory exist. From then on none may be missing.
     #[serde(default)]
     pub is_complete: bool,
-    /// True if the agent last started as a client, and the data directory had no Raft log. If it
-    /// next starts as a server, the missing log is not reported as lost.
+    /// True if the agent last ran as a client agent, and the data directory had no Raft log. A
+    /// server normally refuses to start if its log is missing from a used data directory. This flag
+    /// waives that check, so that a client agent can be restarted as a server.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_no_log: bool,
-    /// The length of the registrations file at the last clean stop.
+    /// The length, at the last clean stop, of the file in which the agent saves its registered
+    /// services and checks. If the length differs at the next start, the file is reported as
+    /// damaged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registrations_bytes: Option<u64>,
     /// The newest segment of the log at the last clean stop.
@@ -74,7 +80,8 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// Creates the identity for a new log. Without `node_id`, the node id is random too.
+    /// Creates the ids for an agent that starts without an existing Raft log. The Raft id is always
+    /// new and random. The node id is `node_id` if that is given, and random otherwise.
     pub fn fresh(node_id: Option<Uuid>) -> Identity {
         Identity {
             format: FORMAT,
@@ -124,7 +131,8 @@ impl Identity {
         self.registrations_bytes = None;
         self.newest_log_file = None;
         match self.save(data_dir) {
-            // A server must start on a full disk, so that clients can delete data.
+            // Ignore a full disk on a restart. The server has to be able to start anyway, because
+            // clients can only delete data to free space while it is running.
             Err(DiskError::Full) if self.boot_count > 1 => {
                 tracing::warn!("disk is full: could not update the start counter");
                 Ok(())
@@ -149,7 +157,9 @@ impl Identity {
     }
 }
 
-/// Derives the Raft id from the upper 64 bits of an incarnation. Raft does not allow the id 0.
+/// Derives a server's Raft id from `incarnation`, the random UUID that identifies its Raft log. The
+/// id is the upper 64 bits of the UUID, except that 0 becomes 1, because Raft does not allow the id
+/// 0.
 pub(super) fn raft_id(incarnation: Uuid) -> u64 {
     let (high, _) = incarnation.as_u64_pair();
     high.max(1)

@@ -38,8 +38,9 @@ pub(crate) enum ReplicaJob {
     /// A write. If a client agent sent it, the `Origin` identifies it across retries, so that it is
     /// applied only once.
     Write(Command, Write, Option<Origin>, Responder<Outcome>),
-    /// A read that a quorum must confirm. It carries the encoded query, in case the leader has to
-    /// answer it.
+    /// A read for which a quorum must confirm the leader. This server normally answers it from its
+    /// own state afterwards. The job carries the encoded query so that it can be forwarded to the
+    /// leader if this server lags too far behind.
     Read(Bytes, Responder<ConfirmedRead>),
     /// A request about data that the leader holds only in memory and not in the log, such as the
     /// renewal of a session.
@@ -158,8 +159,8 @@ impl JobSender {
         self.turns.wake();
     }
 
-    /// Adds one of the server's own jobs without waking a thread. The caller must make sure that
-    /// the replica runs afterwards, with `Turns::take`.
+    /// Adds an internal job to the queue like `send`, but does not wake a thread to process it. The
+    /// caller must process the queue itself afterwards, by calling `Turns::take`.
     pub fn push(&self, job: ReplicaJob) {
         self.queued_bytes
             .fetch_add(JOB_FIXED_BYTES, Ordering::Relaxed);

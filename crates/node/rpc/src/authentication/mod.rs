@@ -69,7 +69,8 @@ const REFUSAL: &str = "refused an agent at the server port";
 /// large pool changes constantly, so rebuilding the list after every change would be expensive.
 const POOL_AGE_MAX: Duration = Duration::from_millis(100);
 
-/// Decides who may use the server port. Both ends of a connection need it.
+/// Authenticates connections to the server port, with TLS and the gossip key. Authentication is
+/// mutual, so an agent uses this type both to accept connections and to open them.
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
     /// On a server: the gossip keys of the WAN pool. They let two datacenters authenticate each
@@ -87,8 +88,9 @@ pub struct PortAccess {
     pub certificate_refused: Notify,
     /// On a server that serves Consul's agents: the channel that receives their connections.
     consul_agents: OnceLock<mpsc::Sender<ConsulConnection>>,
-    /// On a server that serves Consul's agents: called with the address of each peer that is
-    /// refused because of its certificate.
+    /// Called with the address of each peer that is refused because of its certificate. It is set
+    /// only if `serve_consul_agents` is on, and lets the server tell the operator which of Consul's
+    /// agents cannot connect.
     pub on_uncertified: OnceLock<Box<dyn Fn(IpAddr) + Send + Sync>>,
     datacenter: String,
     pool: Mutex<Pool>,
@@ -150,8 +152,12 @@ struct Endpoints {
 }
 
 impl Endpoints {
-    /// True if the peer may be an agent with one of these addresses. An agent on this machine
-    /// connects from the server's address or from 127.0.0.1, whatever its own address is.
+    /// True if this connection may come from an agent whose advertised address is in `addresses`.
+    ///
+    /// The connection's source address normally equals the advertised address. But an agent on the
+    /// same machine as this server may appear to connect from 127.0.0.1, or from the server's IP
+    /// address (`self.own`). A connection from one of those two matches if any of `addresses`
+    /// belongs to this machine.
     fn peer_may_be_at(self, addresses: &BTreeSet<IpAddr>) -> bool {
         let peer = self.peer.to_canonical();
         let own_ip = self.own.to_canonical();
@@ -217,9 +223,10 @@ impl PortAccess {
         datacenter: &str,
         address: impl ToSocketAddrs + Copy,
     ) -> io::Result<OpenConnection> {
-        // The first byte of the handshake tells the server which gossip key to expect:
-        // `WITH_WAN_KEY` for the WAN pool's key, or `CLIENT_AGENTS` for the LAN pool's key. Begin
-        // with the WAN key only if this datacenter is known to need it.
+        // The first byte of the handshake tells the remote server which gossip key we use:
+        // `WITH_WAN_KEY` for the WAN pool's key, or `CLIENT_AGENTS` for the LAN pool's key. If the
+        // remote server rejects one key, we try the other. The LAN key is tried first, unless the
+        // remote datacenter needed the WAN key last time.
         let (first_purpose, second_purpose) = if self.wan_key_users().contains(datacenter) {
             (WITH_WAN_KEY, CLIENT_AGENTS)
         } else {
@@ -261,11 +268,9 @@ impl PortAccess {
     ) -> io::Result<OpenConnection> {
         let mut tls_changes = self.tls.clone();
         let tls = tls_changes.borrow_and_update().clone();
-        // With `auto_encrypt`, a client agent must have received its TLS certificate before it
-        // opens a connection for requests (`CLIENT_AGENTS`). There is no need to wait for
-        // `WITH_WAN_KEY`, a connection for requests that is authenticated with the WAN gossip key.
-        // That kind is only a fallback after an attempt with `CLIENT_AGENTS`, which has already
-        // waited.
+        // With `auto_encrypt`, a client agent gets its TLS certificate from a server after it
+        // starts. A connection for requests (`CLIENT_AGENTS`) needs that certificate, so it cannot
+        // be opened any earlier.
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
             // Wait until this agent has received its certificate. The wait cannot fail, because the
             // sender lives as long as the settings.
@@ -507,7 +512,9 @@ impl PortAccess {
     ) -> io::Result<(Stream, u8)> {
         let mut first_byte = [0];
         socket.peek(&mut first_byte).await?;
-        // Consume a byte that only announces TLS, but leave one that belongs to the TLS handshake.
+        // A peer can start TLS in two ways. It may first send a marker byte, as Consul's agents do,
+        // and that byte must be consumed here. Or it may begin directly with the TLS handshake
+        // (`TLS_HANDSHAKE`), whose first byte must stay in the socket for rustls to read.
         match first_byte {
             [TLS] => {
                 socket.read_u8().await?;
@@ -545,8 +552,9 @@ impl PortAccess {
         } else {
             fault_of(&error)
         };
-        // The handshake does not verify the peer's certificate, but rustls still refuses one that
-        // it cannot parse.
+        // Decide whether the error message should blame the peer or this server. An
+        // `InvalidCertificate` error means that rustls could not use the certificate that the peer
+        // sent, for example because it is malformed.
         let is_peer_at_fault = matches!(
             rustls_error(&error),
             Some(rustls::Error::InvalidCertificate(_))
@@ -577,11 +585,13 @@ impl PortAccess {
         if endpoints.peer_may_be_at(old_addresses) {
             return Ok(());
         }
-        // Older versions of Tribune cannot prove that they know the gossip key, so they are
-        // recognized by their addresses in the gossip pool. This peer's address did not match, but
-        // if the pool has older agents, the peer may still be one of them. Accept it if the pool
-        // also allows unencrypted gossip. Anyone can join such a pool without a key, so checking
-        // the address would protect nothing.
+        // Older versions of Tribune cannot prove that they know the gossip key, so we recognize
+        // them by their addresses in the gossip pool. This peer's address is not one of those, but
+        // an older agent may connect from a different address than it advertises.
+        //
+        // So accept the peer if the pool has older agents and also allows unencrypted gossip.
+        // Anyone can join that pool without a key, so insisting on the address would protect
+        // nothing.
         if accepts_plain_gossip && !old_addresses.is_empty() {
             return Ok(());
         }

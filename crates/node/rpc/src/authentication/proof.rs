@@ -14,7 +14,9 @@ pub(super) const NUMBER_BYTES: usize = 32;
 /// If gossip is not encrypted, the handshake on the server port uses this empty key in place of the
 /// gossip key.
 const EMPTY_KEY: &[u8] = &[];
-/// Separates this use of the gossip key from all others.
+/// The handshake on the server port does not use the gossip key directly, but a key that is derived
+/// by hashing the gossip key with this label. That way, the same key is never used both to encrypt
+/// gossip and to authenticate connections.
 const KEY_LABEL: &[u8] = b"tribune server port 1";
 
 /// The data that an agent signs to prove that it knows the gossip key. The random challenges of

@@ -71,8 +71,9 @@ impl Session {
             let is_allowed = match &self.admitted {
                 // This agent has opened the connection, so the peer is a server.
                 None => tls.trusts(chain, self.datacenter.as_deref(), self.began_at),
-                // The connection stays allowed, because the peer's certificate is from the built-in
-                // CA. Reloading the TLS settings does not affect that CA.
+                // `PeerRole::Node` is given only to a client agent whose certificate is from the
+                // cluster's built-in CA. That CA is not part of the TLS settings that were just
+                // reloaded, so the connection may stay open.
                 Some((_, PeerRole::Node(_))) => true,
                 Some((purpose, _)) => {
                     let built_in_roots = &[];

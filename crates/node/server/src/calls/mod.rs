@@ -79,15 +79,17 @@ impl From<String> for AgentRefusal {
 }
 
 const HOUR_MS: u64 = 3_600_000;
-/// The lifetime of a permit with which client agents exchange service instances during an outage,
-/// if ACLs are enabled and the server has checked the agent's token.
+/// While no server is reachable, client agents can still discover services by fetching cached
+/// instances from each other. To take part, an agent needs a permit that a server has signed in
+/// advance. This is how long the permit is valid if ACLs are enabled.
 const PERMIT_MS_WITH_ACLS: u64 = HOUR_MS;
 /// A client agent needs a permit from a server to share cached service instances with other agents
 /// during an outage. This is how long the permit is valid if ACLs are disabled.
 const PERMIT_MS_WITHOUT_ACLS: u64 = 7 * 24 * HOUR_MS;
 
-/// How long a call waits for a backup before it answers `Pending`. This is shorter than the time
-/// after which a client agent suspects that its server has failed.
+/// How long `ServerCall::SaveBackup` waits for the backup file to be written. After that it answers
+/// `Pending`, and the caller repeats the call. The wait is short, because a client agent that gets
+/// no answer soon suspects that its server has failed.
 const BACKUP_WAIT: Duration = Duration::from_millis(400);
 
 /// Carries out one call on behalf of `caller`.
@@ -98,14 +100,16 @@ pub(super) async fn call(
 ) -> Result<CallOutcome, ClusterError> {
     let settings = &server.profile.calls;
     let local = local_server(server);
-    // The permissions are resolved only by the calls that await this future.
+    // This future is not awaited yet. Only the match arms that need the caller's permissions await
+    // it, so that the other calls do not look up the token, and cannot fail because of it.
     let permissions = server.permissions(caller.clone(), Consistency::Stale);
     match call {
         ServerCall::Execute(..)
         | ServerCall::ExecuteForWatch(..)
         | ServerCall::ExecuteForProxy(_)
         | ServerCall::ExecuteForDns(..) => prepared_queries::call(&local, call, &caller).await,
-        // By design, this call needs no token.
+        // No permission is checked, because client agents send this call without a token whenever
+        // they refresh their list of datacenters.
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(settings.name_conflicts())),
         ServerCall::Report(prefix) => {
             let permissions = permissions.await.ok();
@@ -122,8 +126,9 @@ pub(super) async fn call(
             ))
         }
         // When an operator runs `tribune why datacenter`, the server that handles the command asks
-        // other servers to test their connections too. It sends them this call without a token, so
-        // no permission is checked.
+        // other servers to test their connections too. It sends this call without a token, so no
+        // permission can be checked. To limit abuse, a test connects only to known servers, and
+        // only a limited number of tests run at once.
         ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&local, &name).await)),
         ServerCall::RemoveDatacenter(name) => {
             permissions.await?.require(Resource::Operator.write(""))?;
@@ -176,16 +181,17 @@ pub(super) async fn call(
             permissions.await?.require(Resource::Operator.write(""))?;
             rotate_root(server).await
         }
-        // A keeper is a client agent that shares cached service instances during an outage. Its
-        // `Note` is the permit to do so.
+        // A client agent asks this server for a signed permit to exchange cached service instances
+        // with other client agents while no server is reachable. The exchanged lists are not
+        // filtered by ACLs, so the agent must be allowed to read all services and all nodes.
         ServerCall::KeeperNote(certificate) => {
             let permissions = permissions.await?;
             permissions.require(Resource::Service.read("").and_below())?;
             permissions.require(Resource::Node.read("").and_below())?;
-            // The server signs a permit that lets the calling agent share cached services with
-            // other client agents. The permit's `is_checked` field says that the agent's ACL token
-            // was found to have read access to all services and nodes. It is false if ACLs are
-            // disabled, which is the only case in which a client agent has `Permissions::All`.
+            // The permit records whether ACLs were enforced when it was issued. An agent whose own
+            // token was checked refuses to exchange data with an agent whose token was not.
+            // `Permissions::All` is what every caller gets while ACLs are disabled, so it means
+            // that no token was checked.
             let is_checked = permissions != Permissions::All;
             sign_keeper_permit(server, certificate, is_checked).ok_or(ClusterError::NoLeader)
         }
@@ -272,7 +278,9 @@ async fn remove_datacenter(
     Ok(CallOutcome::Done)
 }
 
-/// Asks the backup task to save a backup, and answers `Pending` if it is not done in `BACKUP_WAIT`.
+/// Handles `ServerCall::SaveBackup` by asking a background task to write the backup file. If the
+/// task has not finished within `BACKUP_WAIT`, returns `Pending`. The task keeps working, and the
+/// caller repeats the call to get the result.
 async fn save_backup(server: &Server, id: u64) -> CallOutcome {
     // A server that keeps its data only in memory has no backup task, and nowhere to save.
     let Some(backups) = &server.profile.calls.backups else {
@@ -341,11 +349,12 @@ async fn change_keys(
     Ok(CallOutcome::Keyring(keys::carry_out(&pools, request).await))
 }
 
-/// Signs a permit for the client agent with this certificate. During a server outage, the permit
-/// lets the agent fetch cached service instances from other client agents, and supply them to other
-/// client agents.
+/// Signs a permit for the client agent with this certificate. While no server is reachable, the
+/// permit lets the agent exchange cached service instances with other client agents.
 ///
-/// `is_checked` is true if the agent's ACL token was verified, and false if ACLs are disabled.
+/// `is_checked` is true if the agent's ACL token was verified, and false if ACLs are disabled. The
+/// flag is recorded in the permit. A permit that depends on a token also expires sooner, because
+/// the token may be revoked.
 ///
 /// Returns `None` if this server knows no leader, or cannot sign with the CA's active root.
 fn sign_keeper_permit(
@@ -365,9 +374,8 @@ fn sign_keeper_permit(
     };
     let view = server.view();
     let root = view.connect().active()?;
-    // `note` permits a client agent to share cached services with other client agents. Refuse to
-    // sign it while this server knows no leader. The server's ACL data may then be outdated, and
-    // the agent's token may already have lost its permissions.
+    // Do not issue the permit while this server knows no leader. The server's ACL data may then be
+    // outdated, so the token of the requesting agent may already have lost its permissions.
     if !server.contact().known_leader {
         return None;
     }
@@ -388,8 +396,9 @@ async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
             .or_else(|error| error.into_outcome());
     }
 
-    // At least one server runs an older version of Tribune without service mesh support. Rotate the
-    // root with `ConnectCommand::Rotate`, which that version understands too.
+    // The normal way to replace the CA's root, used above, writes a log entry that only versions of
+    // Tribune with service mesh support can read. At least one server is older than that. So use
+    // `ConnectCommand::Rotate` instead, which those older servers understand too.
     let active = roots
         .iter()
         .find(|root| root.active)
@@ -437,9 +446,9 @@ pub(super) async fn sign(
 /// Checks that the agent that requests a certificate belongs to this datacenter, and that its ACL
 /// token has `node:write` for its node.
 ///
-/// A new agent's token may not exist yet. Such an agent can send a second token in
-/// `request.new_node`: a setup token that all new machines share, and that allows adding nodes.
-/// This function then creates the agent's own token first.
+/// A new agent has no token yet, and sends a secret that it has made up instead. It also sends a
+/// setup token, shared by all new machines, in `request.new_node`. If that setup token allows
+/// adding nodes, this function first creates an ACL token with the agent's secret.
 async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<(), AgentRefusal> {
     let CertificateRequest {
         node,
@@ -507,9 +516,11 @@ async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, 
     Ok(certificate + &chain)
 }
 
-/// Handles `ServerCall::SignAgent`. Signs an agent's certificate like [`sign`], but applies the
-/// CA's rate limit. The returned certificate includes its chain. Fails unless `caller` is
-/// `Caller::Server`.
+/// Handles `ServerCall::SignAgent`. Signs a certificate like [`sign`], but applies the CA's rate
+/// limit. The returned certificate includes its chain.
+///
+/// When one of Consul's agents asks a Tribune server for a certificate, that server makes this call
+/// on the agent's behalf. Nobody else may make it, so it fails unless `caller` is `Caller::Server`.
 async fn sign_agent(
     server: &Server,
     request: &CertificateRequest,
@@ -540,7 +551,9 @@ async fn sign_agent(
     }
 }
 
-/// Returns a `NotReady` refusal if `error` is one that every new cluster reports for a while.
+/// A new cluster cannot sign a client agent's certificate until it has a leader and its ACLs are
+/// bootstrapped. If `error` has one of these two temporary causes, returns a `NotReady` refusal
+/// that explains it to the agent. Returns `None` for any other error.
 fn not_ready(server: &Server, error: &ClusterError) -> Option<AgentRefusal> {
     Some(AgentRefusal::NotReady(match error {
         ClusterError::NoLeader => "it has no leader",
@@ -570,10 +583,12 @@ fn refuse_server_name(server: &Server, node: &str) -> Result<(), AgentRefusal> {
     Ok(())
 }
 
-/// Creates the ACL token of a new node, with the secret that its agent sent in the request.
+/// Creates the ACL token of a new node, with the secret that the node's agent has chosen and sent
+/// in `request`.
 ///
-/// `shared_token` authorises this, and must have the policy that allows adding nodes. No
-/// other agent may have used the node's name before.
+/// `shared_token` is the setup token that the operator gives to all new machines. It must have the
+/// policy that allows adding nodes. The call fails if another agent has already used the node's
+/// name, because anybody with the setup token could otherwise take over an existing node.
 async fn add_node(
     server: &Server,
     request: &CertificateRequest,
@@ -655,9 +670,10 @@ fn new_node_token(server: &Server, request: &CertificateRequest) -> (String, Acl
         datacenter: datacenter.clone(),
     };
     let mut accessor = node_accessor(node, None);
-    // In a secondary datacenter, the token's accessor id is derived from the names of both the node
-    // and the datacenter. Older versions of Tribune used only the node's name, as the primary does.
-    // A node that already has a token with that older id keeps the id.
+    // The accessor id of a node's ACL token is derived from the node's name. A secondary datacenter
+    // also mixes in its own name, so that the id cannot collide with a token that is replicated
+    // from the primary. Older versions of Tribune did not do that, so a node that already has a
+    // token with the plain id keeps that id.
     let existing_token = server.view().acl().get(AclKind::Token, &accessor).cloned();
     let is_secondary = server.view().has_acl_copies() || !federation_driver::is_primary(server);
     let has_older_id = || {

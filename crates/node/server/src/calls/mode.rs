@@ -31,7 +31,9 @@ use tribune_state::{Caller, Command, Outcome, query};
 
 use crate::{Server, access};
 
-/// Both Consul's and Tribune's agents retry their failed writes when they get this event.
+/// The gossip event with which Consul announces a new leader. On receiving it, both Consul's and
+/// Tribune's agents at once retry their failed catalog registrations. Tribune's servers therefore
+/// send it when they start to accept writes during a migration.
 pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 
 /// The time limit for the connection attempt that checks whether a Consul server has stopped. A
@@ -83,7 +85,9 @@ enum NeedsData {
     No,
 }
 
-/// Applies `change`, if there is one, and reports the cluster's mode.
+/// Reports the cluster's mode, which says whether it accepts writes (serving) or refuses them
+/// during a migration (standby or withdrawn). If `change` is given, switches to the requested mode
+/// first.
 pub(super) async fn call(
     server: &Server,
     change: Option<ModeChange>,
@@ -219,8 +223,9 @@ async fn carry_out(
 /// that the Consul servers that should be stopped really are, and then announces by gossip that
 /// they have stopped.
 ///
-/// A takeover also fails if Consul's client agents are in the pool, and a Tribune server has
-/// `serve_consul_agents` disabled.
+/// Fails if one of those servers may still be running. A takeover from Consul also fails if
+/// Consul's client agents are in the pool and a Tribune server has `serve_consul_agents` disabled,
+/// because that server would not answer them.
 async fn prepare_pool(
     pool: &PoolHandle,
     datacenter: &str,
@@ -247,12 +252,11 @@ async fn prepare_pool(
     Ok(())
 }
 
-/// During a migration, returns the Consul servers that agents must stop using. The caller must then
-/// check with `probe` that they really have stopped.
+/// During a migration, returns the Consul servers that should be announced to all agents as
+/// stopped. The caller must first check with `probe` that they really have stopped.
 ///
-/// If `change` switches this cluster to `Mode::Serving`, Tribune replaces Consul, and the result
-/// has all Consul servers. For any other mode, the result has only the servers that the operator
-/// has listed as stopped.
+/// These are normally the servers that the operator has listed in `change.stopped`. But if `change`
+/// switches to `Mode::Serving`, Tribune replaces Consul, so the result has all of Consul's servers.
 ///
 /// Switching to `Mode::Serving` is refused in two cases:
 /// - A Consul server is alive, and the operator has not listed it as stopped.
@@ -293,8 +297,11 @@ fn is_declared_stopped(change: &ModeChange, name: &str) -> bool {
         .any(|declared| declared.eq_ignore_ascii_case(name))
 }
 
-/// Fails if a Consul server may still be running. It counts as stopped if a Tribune server has
-/// taken over its address.
+/// Tries to connect to a Consul server, and fails if the server may still be running. During a
+/// migration, Consul and Tribune must not both accept writes.
+///
+/// If a Tribune server now has the Consul server's address, a connection would reach Tribune and
+/// prove nothing. The Consul server then counts as stopped.
 async fn probe(
     server: &ConsulServer,
     change: &ModeChange,
@@ -306,7 +313,9 @@ async fn probe(
             .any(|tribune| tribune.alive && tribune.address == address.to_string())
     };
     let Some(address) = server.address else {
-        // A server without a known address counts as unreachable.
+        // Without an address, we cannot test whether the Consul server has stopped. Treat this like
+        // a connection attempt that got no answer, which fails the check unless the operator has
+        // declared the server as stopped.
         return require_stopped(&server.name, ErrorKind::AddrNotAvailable, change);
     };
     if is_taken(address) {
@@ -325,9 +334,12 @@ async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     timeout(PROBE_TIME_MAX, TcpStream::connect(address)).await?
 }
 
-/// Only a refused connection proves that a server has stopped. Any other error may be a network
-/// partition that hides a cluster that still accepts writes, so the operator must list the server
-/// as stopped.
+/// Decides whether the Consul server `name` counts as stopped, after an attempt to connect to it
+/// has failed with `error`.
+///
+/// A refused connection proves that it has stopped. With any other error, the server may still be
+/// running behind a network partition. It then counts as stopped only if the operator has confirmed
+/// that, by naming it in `change.stopped`.
 fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<(), ModeRefusal> {
     if error == ErrorKind::ConnectionRefused || is_declared_stopped(change, name) {
         Ok(())
@@ -336,9 +348,12 @@ fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<
     }
 }
 
-/// Waits until all living servers have updated their gossip tags, to show themselves to Consul's
-/// agents if `serves` is true, or else to hide. A timeout is not an error, because the response to
-/// the operator shows which servers have not switched yet.
+/// Waits until all living Tribune servers have updated their gossip tags after a step of a
+/// migration. If `serves` is true, the tags invite Consul's agents to use these servers. If it is
+/// false, the tags hide them, so that those agents use Consul's own servers.
+///
+/// A timeout is not an error, because the response to the operator shows which servers have not
+/// switched yet.
 async fn await_tags(pool: &PoolHandle, serves: bool) {
     let have_all_switched = |members: &Members| {
         servers(members)
@@ -350,12 +365,12 @@ async fn await_tags(pool: &PoolHandle, serves: bool) {
     drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all_switched)).await);
 }
 
-/// After the cluster's mode has changed, returns true if `server` has updated its gossip tags to
-/// match.
+/// During a migration, a Tribune server's gossip tags decide whether Consul's agents send their
+/// requests to it. Returns true if the tags of `server` are in the wanted state.
 ///
-/// - `serves` is true if the cluster has started to accept writes. The tags must then present
-///   `server` to Consul's agents as a server, unless it has `serve_consul_agents` disabled.
-/// - If `serves` is false, the tags must not present it to Consul's agents as a server.
+/// `serves` is true if Consul's agents should use Tribune's servers, and false if they should not.
+/// A server with `serve_consul_agents` disabled never offers itself to them, so there is nothing to
+/// wait for if `serves` is true.
 fn has_switched(server: &ModeServer, serves: bool) -> bool {
     if serves {
         server.offered || !server.serves_consul_agents
@@ -474,10 +489,10 @@ fn mode_server(member: &Member) -> Option<ModeServer> {
         address: server_address(member)?.to_string(),
         name: member.name.to_string(),
         alive: member.status != MemberStatus::Failed,
-        // `offered` is true if Consul's agents treat this node as a server, which they decide by
-        // the tag `ROLE`. Tribune only sets `TRIBUNE_ROLE` in a gossip pool that Consul's agents
-        // can join. If that tag is missing, no Consul agent can see this node, so `offered` is
-        // false.
+        // `offered` is true if Consul's agents would use this node as a server. That takes two
+        // things. The tag `ROLE` must mark the node as a server, and the gossip pool must be open
+        // to Consul's agents at all. The tag `TRIBUNE_ROLE` shows the latter, because Tribune sets
+        // it only in pools that they can join.
         offered: tags.get(ROLE) == Some(ROLE_SERVER) && tags.get(TRIBUNE_ROLE).is_some(),
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })

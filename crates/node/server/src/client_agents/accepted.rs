@@ -91,7 +91,9 @@ struct NewAgent {
 
 impl NewAgent {
     async fn serve(self, mut connection: ClientConnection) -> io::Result<()> {
-        // The server port runs on another tokio runtime. Let this one drive the socket from now on.
+        // The connection was accepted on a different tokio runtime from the one that runs this
+        // task. Move the socket to this task's runtime, so that its I/O does not depend on the
+        // other runtime's threads.
         connection.stream.move_here()?;
         let (greeting, hop) = match &connection.first {
             FirstMessage::Greeting(greeting, hop) => (greeting.clone(), *hop),
@@ -225,7 +227,9 @@ impl CountedConnection {
     ) -> Result<CountedConnection, AgentRefusal> {
         let is_remote = matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer)));
         if is_remote {
-            // Count all agents of other datacenters together under 0.0.0.0, an address that no real
+            // Connections are normally limited per IP address. But the agents of another datacenter
+            // are relayed by its servers, so many of them share one address. Give all relayed
+            // connections one common limit instead, by counting them under 0.0.0.0, which no real
             // peer has.
             let shared_address = Ipv4Addr::UNSPECIFIED.into();
             let limit = REMOTE_AGENTS_MAX;

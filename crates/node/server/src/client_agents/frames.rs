@@ -29,7 +29,8 @@ pub(super) struct Frames<W> {
     /// The number of frames that were queued but are not written yet.
     unwritten: AtomicUsize,
     writer: Mutex<Writer<W>>,
-    /// Wakes the connection's task to finish or flush a frame that `send_now` has started.
+    /// `send_now` writes a frame without waiting, so the socket may accept only a part of it. This
+    /// wakes the connection's task to write the remaining bytes and flush the stream.
     has_remainder: Notify,
 }
 

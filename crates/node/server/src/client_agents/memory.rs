@@ -16,9 +16,9 @@ const REQUESTS_BYTES_MAX: usize = 256 << 20;
 /// The memory for an incoming request is reserved in steps of this size, as its bytes arrive.
 const ARRIVAL_STEP_BYTES: usize = 16 << 10;
 
-/// The memory for requests that are still arriving. Every agent can reserve `ARRIVAL_STEP_BYTES` at
-/// the same time, so no agent can block the others by announcing a long request and then not
-/// sending it.
+/// The total memory for requests whose bytes are still arriving. A request reserves this memory in
+/// chunks of `ARRIVAL_STEP_BYTES` as its bytes come in, and there is room for one chunk for every
+/// agent. So an agent cannot block the others by announcing a long request and then not sending it.
 const ARRIVAL_BYTES_MAX: usize = AGENTS_MAX * ARRIVAL_STEP_BYTES;
 
 /// The maximum memory for the encoded answers that this server holds for client agents. Only
@@ -32,7 +32,8 @@ const STREAMS_BYTES_MAX: usize = 512 << 20;
 /// The memory budgets that all agents share. Each semaphore has one permit per byte.
 #[derive(Clone)]
 pub(crate) struct AgentsMemory {
-    /// The budget for requests whose bytes are still arriving.
+    /// Limits the memory for requests that have only partly been received. One permit stands for
+    /// one byte.
     arriving: Arc<Semaphore>,
     /// The budget for requests that have not been answered yet.
     pub requests: Arc<Semaphore>,

@@ -80,7 +80,8 @@ struct Agent {
     memory: AgentsMemory,
     /// The memory budget for this agent's unanswered requests, with one permit per byte.
     requests: Arc<Semaphore>,
-    /// The memory budget for this agent's streams, with one permit per byte.
+    /// Limits the memory that the server uses for this client agent's subscriptions to changes. One
+    /// permit stands for one byte.
     streams: Arc<Semaphore>,
     /// Lets the agent receive only one long answer at a time, since it may read slowly.
     long_answer: Semaphore,
@@ -90,8 +91,9 @@ struct Agent {
     knows_tokens: AtomicBool,
     /// Notified when the agent asks for the server's status.
     asked_status: Notify,
-    /// When the cluster's status was last attached to changes that were streamed to this agent, in
-    /// seconds since the server started.
+    /// The server occasionally sends the cluster's status along with the changes that this agent
+    /// has subscribed to, which saves the agent from polling for it. This is when it last did so,
+    /// in seconds since the server started.
     status_attached_at_s: AtomicU64,
     /// The sending side of the connection.
     frames: Frames<WriteHalf<Stream>>,
@@ -103,7 +105,8 @@ struct Agent {
 /// The memory reserved for a request, which is released when this value is dropped.
 struct RequestMemory {
     _from_agent_budget: OwnedSemaphorePermit,
-    /// `None` for a blocking query, which does not count against the budget that all agents share.
+    /// The request's share of the memory limit for the requests of all client agents together. It
+    /// is `None` for a blocking query, because the server has a separate limit for those.
     _from_shared_budget: Option<OwnedSemaphorePermit>,
 }
 
@@ -344,8 +347,8 @@ impl RequestHandler {
         reservation: RequestMemory,
     ) {
         match work {
-            // These variants never get here. `AgentConnection::start` handles the first four
-            // itself, and converts the rest to `WriteOf`, `SignalOf` or `ExportOf`.
+            // The variants in this arm never get here. `AgentConnection::start` handles some of
+            // them itself, and replaces the others with equivalent variants that later arms handle.
             AgentWork::Cancel
             | AgentWork::Status
             | AgentWork::KnowsTokens

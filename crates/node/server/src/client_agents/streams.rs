@@ -31,9 +31,10 @@ pub(super) const AGENT_STREAMS_BYTES_MAX: usize = 48 << 20;
 /// size of its encoded query.
 const STREAM_FIXED_BYTES: usize = 2 << 10;
 
-/// How often the server signs a service's instance list again, even if nothing has changed, for an
-/// agent that stores the list for others during an outage. The signed time proves how recent the
-/// list is.
+/// A client agent may cache a service's instances, to pass them on to other client agents while no
+/// server is reachable. The server signs the list together with the current time, so that those
+/// agents can tell that it is genuine and how recent it is. This is how often an unchanged list is
+/// signed again, to keep that time fresh.
 const SEAL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Streams the changes that `query` selects to a client agent, until an error occurs. Returns the
@@ -45,8 +46,9 @@ pub(super) async fn run(handler: RequestHandler, query: Bytes, wants_seals: bool
     handler.number
 }
 
-/// Sends the first answer and then each batch of changes. The stream counts against the agent's
-/// memory limit and against that of all agents, for as long as it runs.
+/// Serves a client agent's subscription to `query`. Sends the query's current result, and then each
+/// batch of changes to it. For as long as it runs, the subscription counts against the memory limit
+/// of that client agent, and against the limit for all client agents together.
 async fn follow(
     handler: &RequestHandler,
     query: Bytes,
@@ -70,10 +72,10 @@ async fn follow(
     let service_to_seal = if wants_seals { single_service } else { None };
     let sends_seals = service_to_seal.is_some();
     if !sends_seals {
-        // Some agents ask for a signed list of a service's instances after each batch of changes,
-        // which this task must produce. This agent gets no such lists. So let the changes go
-        // straight to its connection, without waking this task. `reader.next` then yields only the
-        // batches that could not be sent at once.
+        // In this subscription, the server only has to forward changes to the client agent, and has
+        // nothing to sign after each batch. So let the changes be written straight to the
+        // connection, which saves waking this task. `reader.next` then yields only the batches that
+        // could not be sent at once.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
@@ -95,9 +97,12 @@ async fn follow(
     }
 }
 
-/// Sends the first answer to an agent's subscription, and returns a reader for the later changes.
-/// If the subscription is for exactly one service, also returns that service and the caller. They
-/// are needed to send the agent signed lists of the service's instances.
+/// Sends the current result of `query` to a client agent that has subscribed to it, and returns a
+/// reader for the later changes.
+///
+/// If `query` asks for the instances of a single service, also returns that service's name and the
+/// caller. `send_seal` needs both to sign the list of instances, so that the agent can pass the
+/// list on to other client agents while no server is reachable.
 async fn begin(
     handler: &RequestHandler,
     query: Bytes,
@@ -131,10 +136,12 @@ async fn send_seal(handler: &RequestHandler, service: &ServiceName, caller: &Cal
 }
 
 /// Signs the list of a service's current instances with the key of the CA's active root. The
-/// signature lets other agents trust the list when it is passed on during an outage.
+/// signature lets client agents trust the list when they get it from each other while no server is
+/// reachable.
 ///
-/// Returns `None` if this server's state may be outdated, or if the caller may not read the whole
-/// catalog.
+/// Returns `None` if this server's state may be outdated. Also returns `None` unless the caller may
+/// read all services and nodes, because the signature covers the complete list, without any
+/// filtering by ACLs.
 fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Option<(Seal, Bytes)> {
     let contact = server.contact();
     let role = server.shared.role();

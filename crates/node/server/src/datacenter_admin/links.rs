@@ -24,9 +24,9 @@ use tribune_state::Caller;
 
 use super::LocalServer;
 
-/// The time limit for opening a connection, including the TLS handshake and the check that both
-/// sides know the gossip key. It equals the limit for requests, so that a slow link that works is
-/// not reported as broken.
+/// When testing the link to another datacenter, the time limit for opening a connection, including
+/// the TLS handshake and the check of the gossip key. Real requests between agents use the same
+/// limit, so the test does not fail on a slow link that works in practice.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
 /// To test the link between two datacenters, this server asks other servers to try connecting
 /// across that link. This is the time limit for one such request. It allows `DIAL_TIME_MAX` for
@@ -300,8 +300,11 @@ fn own_node_name(server: &LocalServer<'_>) -> String {
         .map_or("this server".to_owned(), |row| row.name.to_string())
 }
 
-/// Asks the server at `address` to test its connections to the datacenter `direction.to`, and
-/// returns its results. That server is in `direction.from`, and this one is in `home`.
+/// Asks the server at `address`, which is in the datacenter `direction.from`, to test its
+/// connections to the datacenter `direction.to`. Returns that server's results.
+///
+/// `home` is the name of our own datacenter. If the asked server is in a different one, our
+/// greeting must say so.
 async fn ask_server(
     access: &PortAccess,
     direction: Direction<'_>,
@@ -338,7 +341,9 @@ async fn test_data(
     outbound: Direction<'_>,
     caller: &Caller,
 ) -> Vec<LinkTest> {
-    // Yields the remote report, and the error if the caller's token is not accepted there.
+    // Ask the remote datacenter for its status report. At the same time, test whether it accepts
+    // the caller's ACL token. On success, this future returns the report, paired with the error of
+    // the token test if that test failed.
     let ask_remote = async {
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
         let remote = federation.cluster(outbound.to).await?;
@@ -349,8 +354,9 @@ async fn test_data(
             (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
         }
     };
-    // The local report is read with the server's own permissions. The caller may see all of it,
-    // because this call requires `operator:read` here.
+    // Fetch our own datacenter's status report with the server's full permissions. It need not be
+    // filtered for the caller, because `ServerCall::WhyDatacenter` has already required the
+    // `operator:read` permission.
     let local_report = match server
         .cluster
         .call(ServerCall::Report(ALL_PREFIXES.to_owned()), Caller::Server)
@@ -385,16 +391,19 @@ async fn test_data(
         .wan
         .map(|(pool, _)| pool.members_in(outbound.to))
         .unwrap_or_default();
-    // `server.primary` is `None` if ACLs are disabled and `Some` if they are enabled, so it serves
-    // as the test for ACLs.
+    // `server.primary` names the datacenter that owns the ACL data, so it is set exactly if ACLs
+    // are enabled in this datacenter.
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
-    // Check that both datacenters name the same primary datacenter. A datacenter with ACLs disabled
-    // is treated as naming none (""), so that different values of `acl.enabled` show up as a
-    // disagreement.
+    // Choose the two names to compare, to check that both datacenters agree on which is the
+    // primary.
     //
-    // There is one exception. The service mesh can have a primary even without ACLs. So if ACLs are
-    // disabled on both sides and both name a primary, compare those names.
+    // - If only one datacenter has ACLs enabled, that is a misconfiguration. The other one gets an
+    //   empty name, so that the comparison fails.
+    // - If both have ACLs enabled, compare the primaries that they report.
+    // - If neither has, only the service mesh can need a primary. Compare the reported names if
+    //   both datacenters report one. Otherwise there is nothing to compare, and both names are
+    //   empty.
     let are_both_set = !local_report.primary.is_empty() && !remote_report.primary.is_empty();
     let compares_without_acl = are_both_set && !has_acl_here && !has_acl_there;
     let primary_here = if has_acl_here || compares_without_acl {

@@ -22,8 +22,8 @@ const LINK_TESTS_MAX: usize = 32;
 pub(super) struct LocalServer<'a> {
     pub cluster: &'a dyn Cluster,
     pub datacenter: &'a str,
-    /// The name of the primary datacenter, or `None` if access control is disabled. It is `None`
-    /// then even if the mesh has a primary.
+    /// The name of the datacenter that owns the ACL data, which is the primary datacenter. It is
+    /// `None` if ACLs are disabled.
     pub primary: Option<String>,
     pub raft_id: u64,
     pub view: View,

@@ -68,7 +68,8 @@ async fn carry_out(
             keys,
             write,
         } => {
-            // Other datacenters send this call without a token. It returns no rows.
+            // Another datacenter asks us to wait until we have replicated one of its writes. It
+            // sends no token, and none is needed, because the reply contains no stored data.
             purge_progress::await_write(server, &source, &keys, write).await?;
             CopyOutcome::Done
         }
@@ -149,8 +150,9 @@ async fn promote(
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
 
-    // If the current primary datacenter is reachable, give replication a moment to finish comparing
-    // the local rows with the primary's. The checks below need to know which rows differ.
+    // `check` below refuses to make this datacenter the primary while replication is still
+    // comparing the local rows with those of the current primary. So if the current primary is
+    // reachable, give that comparison a moment to finish.
     let peers = reconcile::survey(server).await;
     wait_briefly_while(|| {
         let current = CurrentContext::of(server);

@@ -26,8 +26,9 @@ use crate::Server;
 /// The longest time that a blocking query to the replicated datacenter waits for a change before it
 /// is repeated.
 pub(super) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
-/// How often a paused replication task checks whether the local state has changed, which ends the
-/// pause. For example, a Raft follower pauses until its leader has stored the replicated rows.
+/// A task that replicates data from another datacenter sometimes has to pause until this server's
+/// own state changes, for example until the local Raft leader has stored the fetched rows. This is
+/// how often the paused task checks for a change.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Copies the rows of `scope` from the datacenter `source`, until the future is dropped.
@@ -118,10 +119,10 @@ impl ScopeCopy<'_> {
             FollowStep::AskEarlier(waits_for_change) => {
                 let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
-                // Wait until the replicated rows change in the datacenter `source`. Stop waiting if
-                // `follower` finds that its decision to wait was based on local state that has
-                // since changed (`until_outdated`). Stopping early cannot lose a change, because
-                // all the rows are read from `source` afterwards in any case.
+                // Wait until the replicated rows change in the datacenter `source`. Stop early if
+                // something changes on this server that affects replication, for example if the
+                // server becomes the Raft leader (`until_outdated`). Stopping early cannot lose a
+                // change, because all rows are read from `source` afterwards in any case.
                 if waits_for_change {
                     tokio::select! {
                         changed = rolling_upgrade::change(&*remote, scope, &token, index) => {

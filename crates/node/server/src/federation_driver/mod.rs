@@ -42,7 +42,9 @@ use super::Server;
 
 /// How often a background task checks for changes in this server's state, role or settings.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often this server's state is checked while a request is waiting for it to change.
+/// Some requests must wait for replication between datacenters to make progress, for example until
+/// a forwarded write has been replicated back. This is how often a waiting request checks this
+/// server's state.
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a write waits while the role of primary passes from one datacenter to another. A client
 /// agent waits slightly longer for the write.
@@ -94,8 +96,9 @@ pub fn is_primary(server: &Server) -> bool {
     CurrentContext::of(server).context().is_primary()
 }
 
-/// True if this datacenter must record a deletion even when the row does not exist here, because a
-/// secondary datacenter may still have the row.
+/// True if this datacenter must record the deletion of a row even when it does not have that row. A
+/// primary can lose rows by restoring an older backup, while secondary datacenters still have them.
+/// The recorded deletion makes the secondaries delete the row too.
 ///
 /// This holds if this datacenter is the primary, is federated with other datacenters, and has no
 /// server that is too old to record deletions.

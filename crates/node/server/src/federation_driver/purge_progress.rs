@@ -126,8 +126,8 @@ pub(super) async fn await_write(
     })
 }
 
-/// True if this datacenter replicates some of the keys in `wanted`, and may not yet have received
-/// `write` from the datacenter `source`.
+/// The datacenter `source` has made a write (`write`) to the KV keys that `wanted` selects. Returns
+/// true if this datacenter replicates any of those keys, and may not have received that write yet.
 fn is_any_copy_behind(
     server: &Server,
     source: &str,
@@ -142,21 +142,22 @@ fn is_any_copy_behind(
             continue;
         };
         let is_behind = if direct_source == source {
-            // We replicate the keys under `common_prefix` directly from the datacenter `source`.
-            // Check whether we have received `write`, a write that `source` has made. `knows`
-            // normally takes a single key, but it only uses that key to find the replicated prefix,
-            // so a prefix works just as well.
+            // We replicate the keys under `common_prefix` directly from the datacenter `source`, so
+            // our record of received writes shows whether `write` has arrived. That record is kept
+            // per key prefix, and the first argument of `knows` selects the prefix to look at.
             !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
             // We want to know whether `write`, made in the datacenter `source`, has arrived here.
             // But we replicate the keys under `common_prefix` from a third datacenter, so we cannot
-            // check for that particular write.
+            // check for that particular write, and have to estimate.
             //
-            // Assume that the write is missing if two things hold: the third datacenter gets the
-            // keys from `source`, and our own replication of them is failing or has not started.
+            // If our replication is working, assume that it has delivered the write. If it is
+            // failing or has not started, count the write as missing, provided that the third
+            // datacenter gets these keys from `source` at all.
             let stream = copies.streams().get(&scope);
-            // We replicate the keys from the datacenter `direct_source`, which may itself replicate
-            // them from other datacenters. `upstream` lists those other datacenters.
+            // Check whether writes from the datacenter `source` reach us indirectly. `upstream`
+            // lists the datacenters that the keys pass through before they get to the datacenter
+            // from which we replicate them.
             let comes_from_source =
                 stream.is_some_and(|stream| stream.upstream.iter().any(|name| name == source));
             comes_from_source

@@ -61,10 +61,12 @@ pub(super) async fn run(server: Server) {
             has_new_members,
         );
         logger.report(&server, current.context());
-        // If there are no other datacenters, this loop can poll less often. But one job must be
-        // done first: the loop makes the cluster start recording its writes for replication, which
-        // sets `has_begun`. It can only do that after all servers have been upgraded. Nothing wakes
-        // the loop when the last server is upgraded, so it polls frequently until then.
+        // Decide whether this loop may poll less often, which it may if there are no other
+        // datacenters.
+        //
+        // The exception is a rolling upgrade. The reconciler can do nothing until all servers run a
+        // version that supports it, which `has_begun` shows. Nothing wakes the loop when the last
+        // server is upgraded, so it must poll frequently until then.
         let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.context());
         drop(current);
         let has_changed_state = carry_out(&server, step).await;
@@ -89,14 +91,17 @@ pub(super) async fn run(server: Server) {
         tokio::select! {
             () = sleep(pause) => {}
             () = state(&server).changed.notified() => {}
-            // A result of false disables this branch, and the other two keep waiting.
+            // End the sleep early if the WAN gossip pool changes. If the pool is not being watched,
+            // the future returns false. That does not match the pattern `true`, so `select!`
+            // ignores this branch and keeps waiting.
             true = has_pool_changed => {}
         }
     }
 }
 
-/// Returns the newest promotion that one of `members` announces in its gossip tags: its term, and
-/// the name of the datacenter that became the primary.
+/// Servers announce in their gossip tags which datacenter was last promoted to primary, along with
+/// a counter that rises with each promotion. Returns the highest counter that any of `members`
+/// announces, and the name of the datacenter that goes with it.
 fn newest_promotion(members: &[Member]) -> Option<(u64, &str)> {
     let promotions = members.iter().filter_map(|member| {
         let (term, primary) = member.tags.get(PROMOTION)?.split_once('/')?;
@@ -213,7 +218,9 @@ pub(super) async fn survey(server: &Server) -> Vec<Peer> {
     join_all(other_datacenters(server).into_iter().map(ask)).await
 }
 
-/// Asks one datacenter which primary it follows and which writes it has seen.
+/// Asks the datacenter `name` which datacenter it considers the primary, and how far it has
+/// replicated the writes of other datacenters. The answers of different datacenters can disagree,
+/// for example if one was unreachable while a new primary was promoted.
 pub(super) async fn federation_status(
     server: &Server,
     name: &str,
@@ -296,10 +303,13 @@ fn announce(server: &Server, context: ServerContext<'_>) {
     let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
     let has_bad_token = errors.any(CopyError::is_about_token);
     drop(statuses);
-    // This server gossips the name of the primary datacenter only if the datacenters share data.
-    // They do if ACLs are enabled. They also share configuration entries if the mesh is enabled and
-    // this datacenter has recorded which one is the primary (`ownership`). A datacenter that has
-    // never known another one has no such record.
+    // Servers gossip the name of their primary datacenter so that a disagreement about it can be
+    // detected. A disagreement matters only if data is replicated from the primary, so the name is
+    // left out otherwise.
+    //
+    // ACL data is replicated if ACLs are enabled. Configuration entries are replicated if the mesh
+    // is enabled and this datacenter is part of a federation, in which case its state has an
+    // `ownership` record that names the primary.
     let shares_entries = context.settings.has_mesh && context.view.copies().ownership().is_some();
     let has_shared_rows = context.settings.has_acl || shares_entries;
     let announcement = Announcement {
@@ -356,7 +366,8 @@ impl Followers {
 #[derive(Default)]
 struct ChangeLogger {
     primary: Option<String>,
-    /// The reason why this datacenter does not become the primary.
+    /// The configuration may name this datacenter as the primary, while something prevents it from
+    /// taking that role. This is the reason that was last logged for that, if there is one.
     obstacle: Option<String>,
 }
 

@@ -31,7 +31,8 @@ pub(super) async fn change(
     index: Index,
 ) -> Result<(), ClusterError> {
     let query = match scope {
-        // Block on `own_rules` to detect any ACL change. Its index rises whenever any token, role
+        // `own_rules` returns the ACL rules of the caller's token, but only its index matters here.
+        // That index is shared by all ACL data, so the blocking query returns when any token, role
         // or policy changes.
         CopyScope::Access | CopyScope::Policies => query::own_rules().query,
         CopyScope::Entries => query::entries(EntryQuery::Copies).query,

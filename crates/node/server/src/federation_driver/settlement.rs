@@ -33,13 +33,13 @@ struct ScopeHeads {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// What each of the remaining datacenters (neither this one nor `source`) has reported about
-    /// the writes that it has seen, with that datacenter's name.
+    /// What every other datacenter, apart from `source`, has reported about the writes that it has
+    /// seen. Each report is paired with the datacenter's name.
     ///
     /// An operator can resolve a replication conflict by overwriting rows in the datacenter
-    /// `source` with ours. This list is used to check that no newer write would be undone, so an
-    /// error here matters only if a row is to be overwritten. If the operator has named the rows
-    /// explicitly, the check is skipped and the list is empty.
+    /// `source` with ours. A third datacenter may have seen a newer write to those rows, which
+    /// would then be undone, and these reports reveal that. An operator who lists the rows by name
+    /// accepts this risk, so no reports are fetched and the list is empty.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
@@ -75,10 +75,11 @@ pub(super) async fn settle(
         // that risk, and the check is skipped.
         let checks_heads = settlement.names.is_empty();
         for (scope, stream) in current.view.copies().streams() {
-            // `chosen` holds the conflicting rows that the operator wants to resolve. Skip each
-            // kind of replicated data (`scope`) to which none of those rows belongs. If `chosen` is
-            // empty, skip nothing, because conflicts may still appear while the code below waits
-            // for replication to catch up.
+            // `chosen` holds the conflicting rows that the operator wants to resolve. The code
+            // below waits for one kind of replicated data (`scope`) to catch up, so skip the kinds
+            // that have none of those rows. If no conflicts were found at all, wait for every kind,
+            // because the conflicts that the operator means may only appear once replication has
+            // caught up.
             if !chosen.is_empty() && !has_chosen_row(scope, &chosen) {
                 continue;
             }
@@ -227,8 +228,10 @@ async fn await_changes(
     };
     let answer = answer
         .map_err(|error| outdated_copy(source, &format!("{}{advice}", source_error(error))))?;
-    // `answer` is `None` if the datacenter `source` runs an older version of Tribune, which cannot
-    // report its changes. We then cannot tell whether replication has caught up, so fail.
+    // Before the operator may overwrite rows in the datacenter `source` with ours, we must have
+    // replicated all of its changes, or we could undo one of them. `answer` is `None` if `source`
+    // runs an older version of Tribune, which cannot report its changes. We then cannot be sure, so
+    // refuse the operator's request.
     let answer = answer.ok_or_else(|| outdated_copy(source, &CopyError::NoLineage))?;
 
     let wanted = answer.head.position;

@@ -50,10 +50,10 @@ pub struct Announcement {
 
 impl CopiesState {
     pub fn new(settings: Settings) -> CopiesState {
-        // A server announces the primary datacenter's name by gossip if it has ACLs enabled, or if
-        // configuration entries are replicated between datacenters. Only the stored cluster state
-        // can tell whether entries are replicated, and that state is not available yet. So consider
-        // only ACLs here. The replication loop corrects the announced name once it runs.
+        // Choose the initial value of the gossip tag that names the primary datacenter. The tag is
+        // only needed if data is replicated from the primary, which is always the case with ACLs
+        // enabled. Without ACLs it depends on the stored cluster state, which is not loaded yet. So
+        // leave the tag out for now, and let the replication loop add it later if necessary.
         let primary = settings.has_acl.then(|| settings.primary.clone());
         CopiesState {
             settings: ArcSwap::from_pointee(settings),
@@ -87,10 +87,10 @@ impl CopiesState {
         if view.copies().is_only_here(id) {
             return true;
         }
-        // The stored state does not mark the row `id` as existing only in this datacenter. But
-        // those marks are not stored while some servers run an older version of Tribune.
-        // Replication then fails with the error `OwnRows`, which lists the local rows that it would
-        // have to delete or overwrite. Check whether such an error lists `id`.
+        // The stored state normally lists the rows that exist only in this datacenter, and `id` is
+        // not on that list. But the list is not maintained while some servers run an older version
+        // of Tribune. During that time, replication stops with the error `OwnRows` when it finds
+        // rows that exist only here. So also check whether that error names `id`.
         lock(&self.statuses)
             .values()
             .any(|status| match &status.error {

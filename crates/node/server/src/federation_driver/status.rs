@@ -241,11 +241,12 @@ fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
     ))
 }
 
-/// Decides whether this datacenter's status should name the primary datacenter. With ACLs enabled,
-/// it always does.
+/// Decides whether this datacenter's status report should name the primary datacenter. The report
+/// leaves the name out if it is of no interest to the operator.
 ///
-/// With ACLs disabled, only the mesh uses a primary. The status then names it only if the mesh is
-/// enabled, and the primary has changed or the datacenters disagree about it.
+/// With ACLs enabled, the name is always shown, because the primary owns the ACL data. Without
+/// ACLs, only the service mesh uses a primary. The name is then shown only if the mesh is enabled,
+/// and the role of primary has moved to another datacenter or is disputed.
 fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if current.settings.has_acl {
         return true;
@@ -253,17 +254,19 @@ fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if !current.settings.has_mesh {
         return false;
     }
-    // A claim is the record that some datacenter was promoted to primary.
+    // The role of primary has moved if this datacenter has gained or lost it, or if another one was
+    // promoted to it, which `claim` records. Name the primary in that case, and also if the
+    // datacenters disagree about it.
     let has_moved = current.context().was_primary() || current.context().claim().is_some();
     has_moved || is_disputed(server, current) == Some(true)
 }
 
-/// Returns whether another datacenter disagrees with this one about which is the primary, judging
-/// by the gossip tags of its live servers. Servers whose `acl.enabled` differs from ours are
-/// ignored.
+/// Returns whether another datacenter disagrees with this one about which is the primary. To find
+/// out, this reads the gossip tags of the live remote servers that have the same `acl.enabled`
+/// setting as this server.
 ///
-/// Returns `None` if no such server names a primary, or if this datacenter has neither ACLs nor a
-/// mesh.
+/// Returns `None` if none of those tags names a primary. Also returns `None` if this datacenter has
+/// neither ACLs nor a mesh, and so has no use for a primary.
 fn is_disputed(server: &Server, current: &CurrentContext) -> Option<bool> {
     if !current.settings.has_acl && !current.settings.has_mesh {
         return None;
@@ -277,7 +280,8 @@ fn is_disputed(server: &Server, current: &CurrentContext) -> Option<bool> {
         .reduce(|any_differs, differs| any_differs || differs)
 }
 
-/// The name of the primary datacenter, or `None` if access control is disabled.
+/// Returns the name of the datacenter that owns the ACL data, which is the primary datacenter.
+/// Returns `None` if ACLs are disabled, because there is no ACL data to own then.
 pub fn primary(current: &CurrentContext) -> Option<String> {
     current
         .settings
@@ -315,9 +319,9 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     response.role_index = status.index.0;
     response.token_index = if has_all_tokens { status.index.0 } else { 0 };
     response.last_success_ms = status.last_success_ms;
-    // Keep showing the last error even after replication has recovered. `set_error` below replaces
-    // the text only if replication is failing at the moment, or if some ACL rows here differ from
-    // the primary's.
+    // Report the most recent error even if replication has recovered since, so that the operator
+    // can still see what went wrong. If there is a current problem, `set_error` below replaces this
+    // text.
     if let Some((at_ms, reason)) = status.last_error {
         response.last_error_ms = at_ms;
         response.error = reason.text(permissions);
@@ -341,11 +345,15 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     response
 }
 
-/// Sets the error text of `status`, and adjusts the time of its last error.
+/// Fills in the error text and the time of the last error in `status`.
 ///
-/// Clients compare the times of the last error and the last success to tell whether replication
-/// works. So the error is dated before the success if there is no `failure`, and no earlier than
-/// the success if there is one.
+/// `failure` is the reason why ACL replication is failing right now, if it is. `differences`
+/// describes the ACL rows that differ from the primary's, and becomes the error text if there is no
+/// failure.
+///
+/// Clients assume that replication works if its last success is more recent than its last error. So
+/// this function adjusts the time of the last error: it is at or after the last success if
+/// replication is failing, and before the last success otherwise.
 fn set_error(status: &mut ReplicationStatus, failure: Option<String>, differences: Option<String>) {
     if let Some(reason) = failure {
         status.last_error_ms = status.last_error_ms.max(status.last_success_ms);

@@ -29,11 +29,15 @@ pub fn concerns(server: &Server, query: &Query, caller: &Caller) -> bool {
     matches!(query, Query::Acl(AclQuery::Get(AclKind::Token, _))) || is_needed(server, caller)
 }
 
-/// Prepares a read that may need a token that has not been replicated to this datacenter.
+/// A secondary datacenter may not have every ACL token of the primary. Call this before answering a
+/// read, to handle the two ways in which the read can depend on a missing token:
 ///
-/// If the query asks for a token that only the primary datacenter has, returns a handle to the
-/// primary, to which the read must be forwarded. Otherwise fetches the caller's own token if it is
-/// unknown here, and returns `None`.
+/// - The query asks for a token that is not stored here. This function returns a handle to the
+///   primary datacenter, to which the read must be forwarded.
+/// - The read is authenticated with a token that is unknown here. This function tries to fetch that
+///   token from the primary.
+///
+/// A result of `None` means that the read should be answered in this datacenter.
 pub async fn prepare(
     server: &Server,
     query: &Query,
@@ -42,10 +46,11 @@ pub async fn prepare(
     let current = CurrentContext::of(server);
     let caller = &read.caller;
     let context = current.context();
-    // Two kinds of reads must not be forwarded to the primary datacenter:
+    // A read of an ACL token that is missing in this datacenter may be forwarded to the primary
+    // datacenter below. Two kinds of reads must not be:
     //
-    // - A read with `Source::Agent`. Another datacenter may already have forwarded it, so it could
-    //   travel in a loop.
+    // - A read that is marked `Source::Agent`. A server sets that mark when it forwards a read, so
+    //   forwarding the read again could send it in a loop.
     // - A read that this server makes on its own behalf (`Caller::Server`). It has no token, so the
     //   primary would treat it as anonymous.
     let may_forward = read.source != Source::Agent && *caller != Caller::Server;
@@ -84,7 +89,8 @@ fn is_acl_replication_working(server: &Server) -> bool {
         .is_some_and(|status| status.error.is_none())
 }
 
-/// Reads the caller's token from the primary and stores it here. Returns `None` if it gives up.
+/// Fetches the caller's ACL token from the primary datacenter, and stores it in this one. Returns
+/// `None` if the primary cannot be reached or rejects the token, or if the local write fails.
 async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
     let primary = CurrentContext::of(server).context().primary().to_owned();
     let query = CopyQuery {
@@ -93,9 +99,10 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         detail: CopyDetail::OwnToken,
     };
     loop {
-        // Ask the primary datacenter for the caller's token with a replication query. That query is
-        // usable only once all servers of this datacenter have been upgraded to support it, which
-        // `has_begun` tells us. If the query fails, return `None`.
+        // Ask the primary datacenter for the caller's token with a replication query. Storing that
+        // query's answer takes a log format that older versions of Tribune cannot read. So use the
+        // query only if all servers of this datacenter are upgraded, which `has_begun` tells us.
+        // Otherwise `answer` is `None`, and the code below falls back to a plain ACL query.
         let tracks_writes = server.view().copies().has_begun();
         let answer = if tracks_writes {
             let no_wait = None;
@@ -123,9 +130,10 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             let current = CurrentContext::of(server);
             let step = match &answer {
                 Some(answer) => token_lookup::step(current.context(), answer),
-                // Some servers run an older version of Tribune, so the token was fetched with the
-                // plain ACL query instead of a replication query. `earlier_step` decides whether to
-                // store a token that was fetched in this way.
+                // Some servers run an older version of Tribune, so the token was fetched with a
+                // plain ACL query. `earlier_step` decides whether it can be stored yet. The token's
+                // policies and roles must be replicated first, because a missing one might deny
+                // something.
                 None => token_lookup::earlier_step(current.context(), legacy_token.as_ref()?),
             };
             match step {

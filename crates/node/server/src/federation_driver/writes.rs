@@ -32,14 +32,18 @@ pub enum WriteSender {
     EarlierSecondary,
 }
 
-/// Returns false if a write can be queued in this datacenter at once. Returns true if it may have
-/// to be forwarded or refused, or if the caller's token must first be fetched from the primary
-/// datacenter.
+/// Returns false if a write can go straight to this datacenter's Raft log.
+///
+/// Returns true if the write needs more work first. It may change data that is replicated from
+/// another datacenter, in which case it must be forwarded there or refused. Or the caller's token
+/// may have to be fetched from the primary datacenter.
 pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool {
     if matches!(command, Command::Acl(_)) {
         return true;
     }
-    // Only commands that may write keys are refused for touching a replicated prefix.
+    // KV keys that are replicated from another datacenter are read-only here. So if there are any,
+    // the command must be checked for writes to them. Session and catalog commands need no check,
+    // because they do not name any keys.
     let may_write_keys = !matches!(command, Command::Session(_) | Command::Catalog(_));
     let has_replicated_keys = || !state(server).settings.load().key_sources.is_empty();
     if may_write_keys && has_replicated_keys() {
@@ -74,8 +78,10 @@ pub async fn write(
         if let Some(method) = deleted_auth_method(&command, &outcome)
             && let Some(remaining) = await_token_deletion(server, method, until).await
         {
-            // The auth method was deleted, but some of the tokens that it issued still work. Return
-            // an error so that the caller learns this.
+            // The write has deleted an auth method in this datacenter. The global tokens that the
+            // method issued keep working until the primary datacenter has deleted them too, and
+            // that has not happened in time. Return an error, so that the caller does not assume
+            // that the tokens are revoked.
             return Ok(refused(remaining.to_string()));
         }
         let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else {
@@ -130,8 +136,9 @@ async fn attempt(
 ) -> Result<Outcome, ClusterError> {
     let (route, primary) = {
         let current = CurrentContext::of(server);
-        // `is_own` returns true for a row that exists in this datacenter, but never existed in the
-        // datacenter that we replicate from.
+        // `route` needs to know whether a row exists only in this datacenter, and never existed in
+        // the one that we replicate from. Replication would never delete that row, so a deletion of
+        // it must be applied here.
         let is_own = |id: &_| state(server).is_own(&current.view, id);
         (
             route(current.context(), command, &write.caller, &is_own),
@@ -156,7 +163,9 @@ async fn attempt(
     match route {
         Route::Refuse(outcome) => Ok(outcome),
         Route::Here => write_here().await,
-        // A write that another datacenter has forwarded is never forwarded again.
+        // The write belongs in the primary datacenter, but another datacenter has already forwarded
+        // it to us. Forwarding it again could send it in a loop. So refuse it, and tell the sender
+        // which datacenter we consider the primary.
         _ if sender != WriteSender::Client => Ok(Outcome::Refused(Refusal::NotOwner(primary))),
         Route::Primary => pass_on(server, primary, command, write, origin).await,
         // The write deletes a row that exists here, but that the primary datacenter never had.
@@ -176,7 +185,9 @@ async fn attempt(
     }
 }
 
-/// Sends a write to the primary, and follows a limited number of redirects to another primary.
+/// Sends a write to the datacenter `primary`. If the role of primary has moved, that datacenter
+/// refuses the write and names its successor. The write is then sent there, up to a limited number
+/// of times.
 async fn pass_on(
     server: &Server,
     mut primary: String,

@@ -123,8 +123,8 @@ pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> Result<MeshOu
     let response = json!({
         "Provider": "consul",
         "Config": config,
-        // Consul's built-in provider has no state, but returns the setting `test_state` as its
-        // state.
+        // Consul's built-in CA provider fills `State` with a copy of the key `test_state` from the
+        // CA configuration, if there is one. Do the same, so that the response matches Consul's.
         "State": config.get("test_state"),
         "ForceWithoutCrossSigning": false,
         "CreateIndex": create_index,
@@ -177,9 +177,11 @@ pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
     change(server, &view, view.mesh_ca().clone(), Some(root)).await
 }
 
-/// Returns the settings for a root with a newly generated key. Fails if the stored configuration is
-/// invalid, because it may contain a root that the operator has supplied. Falling back to the
-/// defaults would replace that root with a generated one.
+/// Returns the CA settings for replacing the root by one with a newly generated key.
+///
+/// A root certificate that the operator has supplied must never be replaced by a generated one, so
+/// this fails if the stored configuration contains a `RootCert`. It also fails if that
+/// configuration cannot be parsed, because we then cannot tell whether it contains one.
 fn rotation_settings(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, MeshError> {
     let settings = CaSettings {
         private_key: String::new(),
@@ -276,8 +278,9 @@ async fn cross_sign(
         Ok(chain) => return Ok(chain),
         Err(lagging) => lagging,
     };
-    // Some datacenters are not known to have the active root, which blocks the rotation. They may
-    // have received it since the leader last asked, so ask them again and retry.
+    // The root cannot be replaced yet, because some datacenters are not known to have received the
+    // current root. They might be unable to verify certificates from its replacement. Our
+    // information about them may be outdated, so ask them again and retry.
     ledger::survey(server, lagging.0).await?;
     let view = newest_view(server).await?;
     Ok(plan_rotation(server, &view, &signature)?)
@@ -320,9 +323,11 @@ pub(super) async fn store(
     }
 }
 
-/// Returns the newest state, for signing a certificate. If this datacenter has just become the
-/// primary, it first creates its own CA root. It can do so only once all its servers support
-/// storing that root, and until then it keeps signing as a secondary.
+/// Returns the cluster's latest state, which contains the CA key and certificates to sign with.
+///
+/// If this datacenter has just become the primary, this function first creates a CA root for it.
+/// Older versions of Tribune cannot store that root, so this step is put off until all servers are
+/// upgraded. Until then, the datacenter keeps signing with the key that it used as a secondary.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
     let can_inherit = super::is_primary(server) && view.system().level >= LEVEL_COPIES;
@@ -361,9 +366,10 @@ fn signing_interval(settings: &CaSettings) -> Duration {
 /// the request would exceed the limit.
 pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
     let interval = signing_interval(&settings(server, &server.state()));
-    // Each allowed request moves `busy_until` forward by `interval`, starting from the present at
-    // the earliest. A request is refused if `busy_until` is already more than `BURST` in the
-    // future.
+    // Spread the signing of certificates out to one per `interval` on average, while allowing short
+    // bursts. Think of each signature as taking `interval` to work off: `busy_until` is the time at
+    // which all earlier ones are worked off. A request is refused if that backlog is longer than
+    // `BURST`.
     let mut busy_until = server
         .mesh()
         .signing_until

@@ -17,17 +17,18 @@ use tribune_state::{Caller, Command, View, query};
 
 use super::{MeshError, MeshHost, ask_datacenter, ca, promotion};
 
-/// Before signing a certificate, the server records that its CA root must stay trusted for longer.
-/// This is how long it waits for that write.
+/// A CA root must stay trusted until every certificate that it has signed has expired. So before a
+/// server signs a certificate, it may have to extend the time for which the root stays trusted,
+/// with a write to the Raft log. This is how long the server waits for that write.
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Records that the CA root must stay trusted until after the certificate that is about to be
 /// signed has expired.
 ///
 /// A failure is only logged, because signing must work even while the cluster cannot write, as
-/// during a migration or with full disks. The root cannot be removed in the meantime, since that
-/// needs a write too. Once writes work again, the leader itself extends the time for which the root
-/// stays trusted.
+/// during a migration or with full disks. This is safe, because removing a root takes a write too.
+/// When writes work again, the leader extends the root's time to cover the certificates that were
+/// signed without a record.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
     let Some(command) = holds::before_signing(ca::context(server, view), kind) else {
         return;
@@ -74,8 +75,9 @@ pub(super) async fn survey(
 pub(super) async fn ask_for_report(server: &dyn MeshHost, name: &str) -> Option<RootReport> {
     match ask_datacenter(server, name, MeshCall::RootReport, Caller::Anonymous).await {
         Ok(MeshOutcome::RootReport(report)) => Some(*report),
-        // Older versions of Tribune do not know `MeshCall::RootReport`. Build the report from the
-        // list of roots that the datacenter trusts.
+        // The datacenter runs an older version of Tribune, which cannot report which CA roots it
+        // trusts and which it still needs. Read its list of trusted roots instead, and build a
+        // `RootReport` from that.
         Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {
             let read_trust = async {
                 let link = server.link(name).await?;
@@ -113,7 +115,9 @@ pub(super) async fn copy_from_primary(
         secondary,
         report: &report,
     };
-    // These commands copy the primary's record of which datacenter has received which root.
+    // The primary datacenter records which CA root each datacenter has received. Copy that record
+    // into this secondary datacenter, which needs it to replace roots safely if it is ever promoted
+    // to primary.
     let commands = datacenters::writes_to_copy(
         ca::context(server, &server.state()),
         &server.wan_datacenters(),

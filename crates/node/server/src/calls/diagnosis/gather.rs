@@ -35,8 +35,8 @@ use super::{calls, probes};
 use crate::calls::mode;
 use crate::{Server, federation_driver, mesh};
 
-/// How long a diagnosis of the cluster waits for the leader's answer. Within this time, followers
-/// replace a leader that is silent.
+/// How long a diagnosis of the cluster waits for the leader's answer. Waiting longer would not
+/// help, because the followers replace a leader that stays silent for this long.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a diagnosis of the cluster waits for a leader to be elected. This allows for a second
 /// attempt after a split vote.
@@ -59,7 +59,8 @@ pub(super) async fn leader_facts(server: &Server, was_leaderless: bool) -> Leade
 async fn current_leader_facts(server: &Server) -> LeaderFacts {
     if server.contact().known_leader {
         let facts = ask_leader(server).await;
-        // The leader may have been lost while it was being asked.
+        // The cluster may have lost its leader while `ask_leader` was waiting for replies. In that
+        // case, discard `facts` and report below that there is no leader.
         if server.contact().known_leader {
             return facts;
         }
@@ -88,7 +89,8 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
             _ => Err(UncheckedReason::OldServers),
         }),
         // Nodes can keep local files in sync with KV keys, and report the result to the leader.
-        // `failures` holds the reports of the nodes on which that sync is failing.
+        // This field lists the reports of the nodes that could not apply their keys. A reply of an
+        // unexpected type is taken to mean that the leader runs an older version of Tribune.
         refusals: failures.and_then(|outcome| match outcome {
             SignalOutcome::Reports(reports, _) => Ok(reports),
             _ => Err(UncheckedReason::OldServers),
@@ -101,10 +103,12 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
 }
 
 /// Updates the estimate of how far this server's clock is ahead of the leader's clock. The server
-/// publishes this estimate by gossip.
+/// publishes the estimate by gossip, so that a diagnosis on any server can warn about a wrong
+/// clock.
 ///
-/// `leader_s` is the time that the leader put into its reply to a request. `own_s` is the range
-/// from sending that request to receiving the reply, on this server's clock.
+/// `own_s` is the period, on this server's clock, from sending a request to the leader until
+/// receiving the reply. `leader_s` is the leader's time in that reply. If the clocks agree,
+/// `leader_s` lies within `own_s`. Otherwise its distance from `own_s` is the offset.
 fn update_clock_offset(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
     let offset_s = &server.profile.calls.diagnosis.clock_offset_s;
     let announced_s = *offset_s.borrow();
@@ -236,7 +240,9 @@ fn running_agent(member: &Member, own_cluster: uuid::Uuid) -> RunningAgent {
     }
 }
 
-/// Describes the Consul agents in this datacenter's gossip pool, and the servers that serve them.
+/// Collects the facts for diagnosing a migration from or to Consul: which of Consul's servers and
+/// client agents are in the gossip pool, and which Tribune servers accept requests from Consul's
+/// agents.
 fn consul(server: &Server) -> ConsulFacts {
     let Some(pool) = &server.profile.calls.lan else {
         return ConsulFacts::default();
@@ -249,10 +255,10 @@ fn consul(server: &Server) -> ConsulFacts {
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect_set(),
         could_elect: census.consul_quorum == ConsulQuorum::Electable,
-        // This flag lets the diagnosis warn that failed Consul servers may have newer data than
-        // this cluster. `others.were_met` means that one of our servers has seen servers of another
-        // cluster in the gossip pool. Those servers may hold the real data too, so set the flag
-        // even if our own member list does not show them.
+        // This flag makes the diagnosis warn that servers that are down may have newer data than
+        // this cluster. Those are usually Consul servers that gossip lists as failed. The same
+        // warning applies if one of our servers has seen another cluster's servers in the gossip
+        // pool (`were_met`), even if they have since disappeared from the member list.
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
         preferred_servers: others.preferred,

@@ -94,9 +94,9 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
         after: server.shared.role().term,
     };
     // Some problems, such as failing calls between services, are tracked only in the leader's
-    // memory, so a newly elected leader does not know them yet. `handover` holds what the previous
-    // leader told this server during earlier diagnoses. It adds the problems that are missing from
-    // `leader_facts`.
+    // memory, so a newly elected leader does not know them yet. They would vanish from the
+    // diagnosis after every election. To prevent that, this server remembers in `handover` what it
+    // fetched from the previous leader, and fills the gaps in `leader_facts` from there.
     memory
         .handover
         .complete(&mut leader_facts, terms, wall_ms());

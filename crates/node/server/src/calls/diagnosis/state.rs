@@ -64,9 +64,10 @@ pub(super) struct Memory {
     /// datacenter recovered.
     pub history: Arc<History>,
     pub checks: NotableChecks,
-    /// The problems that the previous leader reported from its memory, such as failing calls
-    /// between services. After an election, they are still shown until the new leader has had time
-    /// to learn of them.
+    /// Some problems, such as failing calls between services, are tracked only in the leader's
+    /// memory, and this server fetches them for each diagnosis. This field remembers them, so that
+    /// they can still be shown after an election, until the new leader has had time to learn of
+    /// them.
     pub handover: Handover,
     /// True if the previous diagnosis of the cluster found no leader.
     pub was_leaderless: bool,
@@ -104,7 +105,8 @@ pub(super) struct Basis {
 /// searching the catalog for every diagnosis while the catalog does not change.
 #[derive(Clone, Default)]
 pub(super) struct NotableChecks {
-    /// The catalog index at which `rows` were found, or `None` before the first search.
+    /// The index of the catalog at the time when the health checks in `rows` were collected from
+    /// it. It is `None` if they have not been collected yet.
     pub index: Option<Index>,
     pub rows: Arc<[Arc<CheckRow>]>,
 }
