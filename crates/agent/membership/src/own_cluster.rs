@@ -1,7 +1,7 @@
 //! Publishes in the gossip pool which cluster this agent belongs to, and remembers that on disk.
 //! One pool may contain the agents of several clusters.
-//! `tribune_replica::cluster_identity` decides which cluster it is, and when a server moves to another one.
-//! Servers also publish the health of their disks.
+//! `tribune_replica::cluster_identity` decides which cluster it is, and when a server moves to
+//! another one. Servers also publish the health of their disks.
 
 use std::net::IpAddr;
 use std::os::unix::process::CommandExt as _;

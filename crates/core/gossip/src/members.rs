@@ -642,7 +642,8 @@ const CUT_OFF_INTERVAL: Duration = Duration::from_secs(1);
 /// For this long after losing all other members, a node tries to reconnect every `CUT_OFF_INTERVAL`
 /// instead of at the configured interval.
 const CUT_OFF_TIME_MAX: Duration = Duration::from_secs(60);
-const REAP_INTERVAL: Duration = Duration::from_secs(15);
+/// How often the members that failed or left long ago are removed from the member list.
+pub(crate) const REAP_INTERVAL: Duration = Duration::from_secs(15);
 /// How long an intent about an unknown node is kept. The limit is generous, because a node normally
 /// becomes known within a few seconds of the first intent about it.
 const EARLY_INTENT_AGE_MAX: Duration = Duration::from_secs(300);

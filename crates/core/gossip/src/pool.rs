@@ -125,8 +125,7 @@ impl Pool {
         let first_push_pull = exchanges::first_push_pull(&mut state);
         state.start_timer(Timer::PushPull, first_push_pull);
         state.start_timer(Timer::Reconnect, state.timing.reconnect_interval);
-        // Start the timer that removes members which failed or left long ago.
-        state.start_timer(Timer::Reap, state.timing.reconnect_interval);
+        state.start_timer(Timer::Reap, members::REAP_INTERVAL);
         liveness::announce(&mut state);
         Ok(Pool {
             state,

@@ -181,7 +181,12 @@ impl Job {
                 drop(timeout(RETRY_PAUSE, snapshots.wait_for(is_newer)).await);
             }
             Err(error) => {
-                tracing::debug!(name = self.name, step = ?self.step, %error, "a step in managing a certificate failed; trying again");
+                tracing::debug!(
+                    name = self.name,
+                    step = ?self.step,
+                    %error,
+                    "a step in managing a certificate failed; trying again"
+                );
                 sleep(RETRY_PAUSE).await;
             }
         }

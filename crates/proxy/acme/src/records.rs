@@ -50,7 +50,8 @@ impl Keys {
         format!("{}state/balancers/", self.folder)
     }
 
-    /// Returns the key that holds a host name's [`NameRecord`](crate::renewal_schedule::NameRecord).
+    /// Returns the key that holds a host name's
+    /// [`NameRecord`](crate::renewal_schedule::NameRecord).
     pub fn name(&self, name: &str) -> String {
         format!("{}state/names/{name}", self.folder)
     }

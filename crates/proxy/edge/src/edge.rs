@@ -350,7 +350,10 @@ impl State {
                 tracing::warn!(%warning, "a setting of a load balancer has no effect");
             } else {
                 let warning = format!("{warning}{}", left_out.suffix(warning));
-                tracing::warn!(%warning, "a load balancer cannot apply a tag of a service as it is written");
+                tracing::warn!(
+                    %warning,
+                    "a load balancer cannot apply a tag of a service as it is written"
+                );
             }
         }
     }

@@ -503,8 +503,11 @@ mod tests {
             // The status shows the sockets on which the balancers really accept connections.
             let served = balancers.observers.listeners();
             assert_eq!(served.len(), addresses.len());
-            for (_, address) in addresses {
-                assert!(served.iter().any(|row| row.listen == address.to_string()));
+            for (name, address) in addresses {
+                let row = served.iter().find(|row| row.listen == address.to_string());
+                let is_front_door = ["a", "b"].contains(&name.as_str());
+                let service = if is_front_door { "" } else { &name };
+                assert_eq!(row.unwrap().service, service);
             }
         }
         balancers.stop().await;

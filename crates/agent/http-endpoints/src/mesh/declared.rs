@@ -95,8 +95,8 @@ impl Declarations<'_> {
         service: Option<&str>,
         memory: &mut AnswerMemory,
     ) -> Result<Declared, HttpError> {
-        // `proxy_plan::build` computes a proxy's whole configuration, but only the services that the
-        // proxy calls matter here. Inputs that do not affect those get empty values.
+        // `proxy_plan::build` computes a proxy's whole configuration, but only the services that
+        // the proxy calls matter here. Inputs that do not affect those get empty values.
         let inputs = PlanInputs {
             entries: self.entries,
             datacenter: self.datacenter,
@@ -121,8 +121,8 @@ impl Declarations<'_> {
             if repeats_previous {
                 continue;
             }
-            // With port 0, `proxy_plan::build` skips the listener for incoming calls. Only outgoing calls
-            // matter here.
+            // With port 0, `proxy_plan::build` skips the listener for incoming calls. Only outgoing
+            // calls matter here.
             let proxy = Registration { port: 0, ..proxy };
             for callee in proxy_plan::callees(&proxy_plan::build(&proxy, inputs)) {
                 let is_local = callee.datacenter.eq_ignore_ascii_case(self.datacenter);

@@ -203,7 +203,10 @@ async fn promote(
             }
             Err(error) if !options.is_forced => return Err(error.to_string().into()),
             Err(error) => {
-                tracing::warn!(why = %error, "continuing the promotion despite an error, because it is forced")
+                tracing::warn!(
+                    why = %error,
+                    "continuing the promotion despite an error, because it is forced"
+                )
             }
         }
     }
