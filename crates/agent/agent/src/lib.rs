@@ -13,7 +13,6 @@ mod copies;
 mod data_dir;
 mod file_watch;
 mod gauges;
-mod grpc_ports;
 mod listeners;
 pub mod load_balancers;
 mod mesh;
@@ -26,6 +25,7 @@ mod sampling;
 mod sd_notify;
 mod signals;
 mod threads;
+mod xds_server;
 
 pub use self::preflight::preflight;
 pub use self::run::{run, run_embedded};

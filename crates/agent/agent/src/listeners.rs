@@ -28,9 +28,9 @@ use tribune_http_server::{Listener, ServerLimits, Tls};
 use tribune_os::files::Account;
 use tribune_pki::OwnCertificate;
 
-use crate::grpc_ports::GrpcServer;
 use crate::rlimit;
 use crate::run::spawn_until;
+use crate::xds_server::GrpcServer;
 
 /// The name of the gRPC listeners in log lines and errors, for example when a port cannot be
 /// opened.

@@ -30,7 +30,7 @@ use tribune_config::{
 };
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
-use tribune_http_api::audit_sessions::audit_session_ends;
+use tribune_http_api::audit_lines::sessions::audit_session_ends;
 use tribune_http_api::silent_proxies::announce_silent_proxies;
 use tribune_http_api::{Api, ApiHandle};
 use tribune_http_endpoints::{ROUTES, event};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio::time::sleep;
 use tribune_api::acl::{Policy, Token};
-use tribune_config::{RuntimeConfig, policy};
+use tribune_config::{RuntimeConfig, acl_policy_parser};
 use tribune_state::View;
 use tribune_state::acl::{AclRow, is_uuid};
 
@@ -80,7 +80,7 @@ fn parse(text: &str) -> Option<Vec<AclRow>> {
         if !is_uuid(&row.id) || !has_valid_secret {
             return None;
         }
-        policy::compile(&mut row).ok()?;
+        acl_policy_parser::compile(&mut row).ok()?;
         valid_rows.push(row);
     }
     Some(valid_rows)

@@ -341,7 +341,7 @@ fn required_level(row: &Row) -> Option<Level> {
 /// is still added.
 fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool> {
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
-    let compiled = tribune_config::policy::compile(Arc::make_mut(&mut row));
+    let compiled = tribune_config::acl_policy_parser::compile(Arc::make_mut(&mut row));
     compiled.map_err(|error| invalid(format!("policy {:?}: {error}", row.name)))?;
     if tables.conflicting_row(&row).is_some() {
         return Err(invalid(format!(

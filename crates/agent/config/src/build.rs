@@ -13,7 +13,8 @@ use super::error::Findings;
 use super::runtime::{Host, RuntimeConfig};
 use super::settings::Settings;
 use super::tls::{GrpcConfig, RpcTls, TlsListener};
-use super::{known_keys, listen_addresses, tls, validation};
+use super::{listen_addresses, tls, validation};
+use crate::keys_and_defaults;
 
 /// Builds the configuration and checks every rule, so that one run reports all mistakes.
 pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> RuntimeConfig {
@@ -23,25 +24,25 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
     let https = TlsListener::read(settings, "https", findings);
     let mut config = RuntimeConfig {
         dev: settings.is_dev(),
-        node: known_keys::NodeConfig::read(get_setting),
-        role: known_keys::RoleConfig::read(get_setting),
-        autopilot: known_keys::AutopilotConfig::read(get_setting),
-        backup: known_keys::BackupConfig::read(get_setting),
+        node: keys_and_defaults::NodeConfig::read(get_setting),
+        role: keys_and_defaults::RoleConfig::read(get_setting),
+        autopilot: keys_and_defaults::AutopilotConfig::read(get_setting),
+        backup: keys_and_defaults::BackupConfig::read(get_setting),
         feature_gates: validation::feature_gates::read(settings, findings),
         network: listen_addresses::build(settings, host, findings),
-        join: known_keys::JoinConfig::read(get_setting),
+        join: keys_and_defaults::JoinConfig::read(get_setting),
         ca: validation::certificates::lifetimes(settings, findings),
         audit: validation::audit::read(settings, findings),
         encrypt: Secret::new(validation::encryption_key(settings, findings)),
-        http: known_keys::HttpConfig::read(get_setting),
-        dns: known_keys::DnsConfig::read(get_setting),
-        limits: known_keys::LimitsConfig::read(get_setting),
-        checks: known_keys::ChecksConfig::read(get_setting),
-        flap: known_keys::FlapConfig::read(get_setting),
-        security: known_keys::SecurityConfig::read(get_setting),
-        ui: known_keys::UiConfig::read(get_setting),
-        log: known_keys::LogConfig::read(get_setting),
-        telemetry: known_keys::TelemetryConfig::read(get_setting),
+        http: keys_and_defaults::HttpConfig::read(get_setting),
+        dns: keys_and_defaults::DnsConfig::read(get_setting),
+        limits: keys_and_defaults::LimitsConfig::read(get_setting),
+        checks: keys_and_defaults::ChecksConfig::read(get_setting),
+        flap: keys_and_defaults::FlapConfig::read(get_setting),
+        security: keys_and_defaults::SecurityConfig::read(get_setting),
+        ui: keys_and_defaults::UiConfig::read(get_setting),
+        log: keys_and_defaults::LogConfig::read(get_setting),
+        telemetry: keys_and_defaults::TelemetryConfig::read(get_setting),
         grpc: GrpcConfig::read(settings, &https, findings),
         https,
         check_tls: tls::for_checks(settings, &rpc_tls),

@@ -4,9 +4,9 @@ use serde_json::{Map, Value as Json};
 use tribune_api::duration::GoDuration;
 use tribune_balancer_core::matcher::url::replace_login;
 
-use super::known_keys::{KeyType, find};
 use super::listen_addresses::cloud::CloudJoin;
 use super::settings::Settings;
+use crate::keys_and_defaults::{KeyType, find};
 
 /// Returns the value to show for a key. A key that is not set shows its default if the agent uses
 /// the key, and yields `None` otherwise.
@@ -187,7 +187,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::known_keys::rows;
+    use crate::keys_and_defaults::rows;
 
     fn shown(key: &str, value: Json) -> Json {
         let mut settings = Settings::new(false);

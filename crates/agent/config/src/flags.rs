@@ -11,9 +11,10 @@ use tribune_agent_core::REGISTRATIONS_FILE;
 use tribune_api::flags::{FlagError, parse_bool, scan};
 use tribune_ordering::Order as _;
 
-use super::known_keys::{self, Guard, KeyType, Row};
 use super::settings::Settings;
 use super::sources::has_format;
+use crate::keys_and_defaults;
+use crate::keys_and_defaults::{Guard, KeyType, Row};
 
 /// The parsed arguments after `agent`.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -52,7 +53,7 @@ pub struct Flag {
 /// Returns every flag of the `agent` command, sorted by name.
 pub fn flags() -> Vec<Flag> {
     let mut flags = Vec::new();
-    for row in known_keys::rows() {
+    for row in keys_and_defaults::rows() {
         if let Some(name) = row.flag {
             flags.push(Flag {
                 name,
@@ -88,7 +89,7 @@ fn is_bool_flag(name: &str) -> Option<bool> {
 }
 
 fn row_of(name: &str) -> Option<&'static Row> {
-    known_keys::rows().find(|row| row.flag == Some(name))
+    keys_and_defaults::rows().find(|row| row.flag == Some(name))
 }
 
 fn apply_flag(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError> {
@@ -128,7 +129,7 @@ fn apply_table_flag(parsed: &mut AgentArgs, flag: String, value: String) -> Resu
     let restricts_access =
         row.guard == Guard::Obeyed && matches!(row.kind, KeyType::Secret | KeyType::Cidrs);
     // `Ok(None)` means that the value is empty.
-    match known_keys::parse(row.kind, &value) {
+    match keys_and_defaults::parse(row.kind, &value) {
         Ok(Some(list @ (Json::Array(_) | Json::Object(_)))) => {
             parsed.list_flags.set_from(key, list, origin)
         }

@@ -10,6 +10,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod acl_policy_parser;
 mod address_templates;
 mod build;
 mod definitions;
@@ -19,10 +20,9 @@ pub mod error;
 pub mod flags;
 pub mod hcl;
 pub mod json;
-pub mod known_keys;
+pub mod keys_and_defaults;
 mod listen_addresses;
 mod local_services;
-pub mod policy;
 pub mod runtime;
 pub mod settings;
 mod sources;

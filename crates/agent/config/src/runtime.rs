@@ -12,17 +12,17 @@ use tribune_file_sync::SyncSettings;
 use tribune_send_sync::SendSync;
 use tribune_state::Secret;
 
-pub use super::known_keys::values::LogLevel;
-pub use super::known_keys::{
-    AutopilotConfig, BackupConfig, ChecksConfig, DnsConfig, FlapConfig, HttpConfig, JoinConfig,
-    LimitsConfig, LogConfig, NodeConfig, RoleConfig, SecurityConfig, TelemetryConfig, UiConfig,
-};
 pub use super::listen_addresses::{Host, ListenAddress, NetworkConfig, PortClaim, UnixSockets};
 use super::settings::Settings;
 use super::tls::{GrpcConfig, RpcTls, TlsListener};
 pub use super::validation::adjusted::{KEEPALIVE_TIME_MIN, UDP_ANSWERS_MAX};
 pub use super::validation::audit::{AuditConfig, AuditSink};
 pub use super::validation::load_balancers::{BalancerConfig, BalancerError, FrontDoorConfig};
+pub use crate::keys_and_defaults::values::LogLevel;
+pub use crate::keys_and_defaults::{
+    AutopilotConfig, BackupConfig, ChecksConfig, DnsConfig, FlapConfig, HttpConfig, JoinConfig,
+    LimitsConfig, LogConfig, NodeConfig, RoleConfig, SecurityConfig, TelemetryConfig, UiConfig,
+};
 
 #[derive(Clone, Debug, PartialEq, SendSync)]
 pub struct RuntimeConfig {

@@ -10,8 +10,9 @@ use std::fmt;
 use serde_json::Value as Json;
 use tribune_sorted::{SortedMap, SortedSet};
 
-use super::known_keys::values::FromSetting;
-use super::known_keys::{self, Row, parse};
+use crate::keys_and_defaults;
+use crate::keys_and_defaults::values::FromSetting;
+use crate::keys_and_defaults::{Row, parse};
 
 /// Configuration values by key, either from a single source or merged from all sources.
 #[derive(Clone, Default, PartialEq)]
@@ -118,7 +119,7 @@ impl Settings {
     pub fn rows(&self) -> impl Iterator<Item = (&'static Row, &Json)> {
         self.values
             .iter()
-            .filter_map(|(key, value)| Some((known_keys::find(key)?, value)))
+            .filter_map(|(key, value)| Some((keys_and_defaults::find(key)?, value)))
     }
 
     /// Returns the value of a key, or else its default. If the key has neither, the result is
@@ -136,7 +137,7 @@ impl Settings {
             return Some(value.clone());
         }
 
-        let row = known_keys::find(key);
+        let row = keys_and_defaults::find(key);
         assert!(row.is_some(), "the table lacks {key}");
         let row = row?;
         let default = match row.dev_default {
@@ -190,7 +191,7 @@ impl Settings {
     /// the keys whose change was undone, leaving out those that have no effect anyway.
     pub fn keep_what_needs_a_restart(&mut self, running: &Settings) -> Vec<&'static str> {
         let mut changed = Vec::new();
-        for row in known_keys::rows().filter(|row| !row.reloadable) {
+        for row in keys_and_defaults::rows().filter(|row| !row.reloadable) {
             let running_value = running.values.get(row.key);
             if self.values.get(row.key) == running_value {
                 continue;
@@ -221,7 +222,7 @@ mod tests {
     fn settings(values: Json) -> Settings {
         let mut settings = Settings::new(false);
         for (key, value) in values.as_object().unwrap() {
-            settings.set(known_keys::find(key).unwrap().key, value.clone());
+            settings.set(keys_and_defaults::find(key).unwrap().key, value.clone());
         }
         settings
     }

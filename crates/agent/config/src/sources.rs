@@ -13,10 +13,10 @@ use tribune_ordering::Order as _;
 use super::environment::Environment;
 use super::error::Findings;
 use super::flags::AgentArgs;
-use super::known_keys::KeyType;
 use super::settings::Settings;
 use super::value::SyntaxError;
 use super::{hcl, json, type_check};
+use crate::keys_and_defaults::KeyType;
 
 /// Reads and merges all sources. The result is incomplete if `findings` reports an unreadable
 /// source.

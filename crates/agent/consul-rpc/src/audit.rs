@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use tribune_cluster::Pending;
 use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::AuditedRequest;
-use tribune_http_api::audit_notes::AuditNotes;
+use tribune_http_api::audit_lines::notes::AuditNotes;
 use tribune_state::acl::DenialKind;
 
 use crate::Context;

@@ -11,11 +11,11 @@
 
 mod addresses;
 mod all_datacenters;
-mod finder;
 mod lookup;
 mod metadata;
 pub mod names;
 mod question;
+mod record_finder;
 mod record_sets;
 mod recursors;
 mod request;

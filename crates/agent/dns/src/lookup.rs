@@ -4,7 +4,6 @@
 use tracing::debug;
 use tribune_sorted::SortedSet;
 
-use super::finder::{Finder, Findings};
 use super::question::{Lookup, local_name};
 use super::record_sets::AnswerSource;
 use super::request::Request;
@@ -12,6 +11,7 @@ use super::wire::{
     CLASS_ANY, CLASS_IN, Code, Name, Reply, TYPE_AXFR, TYPE_IXFR, TYPE_NS, TYPE_SOA,
 };
 use super::{Shuffler, Source, all_datacenters};
+use crate::record_finder::{Finder, Findings};
 use crate::server_answers::Need;
 
 /// The result of looking up a request.

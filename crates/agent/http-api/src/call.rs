@@ -13,7 +13,7 @@ use tribune_http_server::params::Params;
 use tribune_send_sync::SendSync;
 use tribune_state::Caller;
 
-use crate::audit_notes::AuditNotes;
+use crate::audit_lines::notes::AuditNotes;
 use crate::error::{HttpError, undecodable};
 
 /// One request to a route.

@@ -13,7 +13,7 @@ use tribune_api::acl::REASON_HEADER;
 use tribune_api::decode::DecodeError;
 use tribune_api::messages;
 use tribune_cluster::ClusterError;
-use tribune_config::policy::PolicyError;
+use tribune_config::acl_policy_parser::PolicyError;
 use tribune_http_server::body::BodyError;
 use tribune_http_server::reply::{ErrorCause, Reply};
 use tribune_mesh_control::ControlError;

@@ -11,8 +11,7 @@
 
 pub mod access;
 pub mod api;
-pub mod audit_notes;
-pub mod audit_sessions;
+pub mod audit_lines;
 pub mod call;
 pub mod convert;
 pub mod dispatch;
@@ -27,11 +26,12 @@ pub mod relay;
 pub mod route;
 pub mod serve_ui;
 pub mod silent_proxies;
+pub mod user_events;
 
 pub use self::api::Api;
+pub use self::audit_lines::{AuditedRequest, audit_xds};
 pub use self::call::{Call, json_body};
 pub use self::dispatch::answer;
-pub use self::dispatch::audit::{AuditedRequest, audit_xds};
 pub use self::error::HttpError;
 pub use self::meta::{FILTERED, INDEX};
 pub use crate::dispatch::api_handle::ApiHandle;

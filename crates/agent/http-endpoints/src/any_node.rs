@@ -11,7 +11,7 @@ use tribune_api::messages;
 use tribune_cluster::Read;
 use tribune_cluster::relay::{NodeWork, RelayedAnswer, RelayedRequest};
 use tribune_gossip::MemberStatus;
-use tribune_http_api::audit_sessions::EndingSessions;
+use tribune_http_api::audit_lines::sessions::EndingSessions;
 use tribune_http_api::{Api, Call, HttpError, access, options, relay};
 use tribune_http_server::Reply;
 use tribune_http_server::reply::TYPE_JSON;

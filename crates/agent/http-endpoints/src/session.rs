@@ -10,7 +10,7 @@ use tribune_api::decode::{DecodeError, Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::messages;
 use tribune_api::session::{SessionCreate as SessionRequest, SessionCreated};
-use tribune_http_api::audit_sessions::EndingSessions;
+use tribune_http_api::audit_lines::sessions::EndingSessions;
 use tribune_http_api::error::undecodable;
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, access, convert, options};

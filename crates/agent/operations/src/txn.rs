@@ -6,7 +6,7 @@ use tribune_api::catalog::{Node, NodeService, definition_complaint};
 use tribune_api::health::HealthCheck;
 use tribune_api::{messages, txn as wire};
 use tribune_cluster::Write;
-use tribune_http_api::audit_notes::AuditNotes;
+use tribune_http_api::audit_lines::notes::AuditNotes;
 use tribune_http_api::{Api, HttpError, lookup};
 use tribune_state::catalog::NodeRow;
 use tribune_state::codec::encode_ops;

@@ -124,7 +124,7 @@ fn apply_flags(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, 
 /// Invalid rules do not cause an error here, because the servers will reject them. The warning for
 /// them only suggests how to fix the mistake.
 fn rule_warnings(console: &Console, argument: &str, rules: &str) -> Vec<String> {
-    match tribune_config::policy::parse(rules) {
+    match tribune_config::acl_policy_parser::parse(rules) {
         Ok(_) if rules.trim().is_empty() && !argument.is_empty() => {
             vec!["the rules are empty, so the policy grants no permissions".to_owned()]
         }

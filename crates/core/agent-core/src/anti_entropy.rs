@@ -23,7 +23,7 @@ use tribune_state::{Command, TextMap};
 use crate::check::history::Inheritance;
 use crate::effect::{Change, Effect, Note};
 use crate::input::{CatalogSnapshot, WriteResult};
-use crate::registration_journal::Line;
+use crate::restart_state::Line;
 use crate::state::State;
 use crate::timers::timer_queue::Timer;
 use crate::{catalog_tokens, size_limits};

@@ -11,7 +11,7 @@ use tribune_state::{Command, ServiceName};
 use crate::check::probe::ProbeRequest;
 use crate::error::RequestError;
 use crate::input::{RequestId, SeenIndexes};
-use crate::registration_file::Save;
+use crate::restart_state::registration_file::Save;
 
 /// An action that `AgentCore` asks its caller to perform, because it does no IO itself.
 #[derive(Clone, Debug, PartialEq)]

@@ -19,17 +19,14 @@ mod changes;
 mod check;
 mod declare;
 mod diagnostics;
-mod downtime;
 mod effect;
 mod error;
 pub mod file_sync;
 mod input;
 mod maintenance;
 mod register;
-mod registration_file;
-mod registration_journal;
-mod restore;
-pub mod server_requests;
+mod restart_state;
+pub mod server_failover;
 mod service;
 pub mod settings;
 mod size_limits;
@@ -54,14 +51,14 @@ pub use self::check::probe::{
 };
 use self::check::{alias, inherit, listeners, run, ttl};
 pub use self::declare::refusals;
-pub use self::downtime::{Downtime, HEARTBEAT_FILE, HEARTBEAT_INTERVAL, Heartbeat};
 pub use self::effect::{Change, Effect, Follow, Note};
 pub use self::error::RequestError;
 pub use self::input::{
     CatalogSnapshot, Declarations, DeclaredService, FollowResult, FollowedNode, Input, ProbeResult,
     ProxyFacts, ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
 };
-pub use self::registration_journal::{RestoreError, import};
+pub use self::restart_state::downtime::{Downtime, HEARTBEAT_FILE, HEARTBEAT_INTERVAL, Heartbeat};
+pub use self::restart_state::{RestoreError, import};
 pub use self::settings::{CheckDelays, ProxyPorts, Scripts, Settings};
 use self::state::State;
 pub use self::timers::probe_limiter::ProbesMax;
@@ -69,7 +66,8 @@ use self::timers::timer_queue::Timer;
 pub use crate::catalog_tokens::Registration;
 use crate::check::remote_alias;
 pub use crate::maintenance::maintenance_check;
-pub use crate::registration_file::{REGISTRATIONS_FILE, Save, read_registrations};
+pub use crate::restart_state::registration_file::{REGISTRATIONS_FILE, Save, read_registrations};
+use crate::restart_state::{downtime, restore};
 
 /// The state machine that manages an agent's services and checks. It decides when checks run, and
 /// what to write to the catalog and to disk. It does no IO itself: `step` takes an event and
@@ -120,7 +118,7 @@ impl AgentCore {
         file: &[u8],
         downtime: Downtime,
     ) -> Result<AgentCore, RestoreError> {
-        let mut persisted = registration_journal::read(file)?;
+        let mut persisted = restart_state::read(file)?;
         downtime::reset_old_results(&mut persisted, downtime);
         let declared = std::mem::take(&mut settings.declared);
         let mut state = State::new(settings);
@@ -131,7 +129,7 @@ impl AgentCore {
         }
         restore::restore(&mut state, persisted, declared)?;
         if downtime != Downtime::Brief {
-            registration_journal::rewrite_now(&mut state);
+            restart_state::rewrite_now(&mut state);
         }
         anti_entropy::compare_soon(&mut state);
         Ok(AgentCore {
@@ -236,9 +234,9 @@ impl AgentCore {
     /// result as `saved`. Returns a final save if some changes are not on disk yet.
     pub fn stop(mut self, saved: Option<Result<(), String>>) -> Option<Save> {
         if let Some(saved) = saved {
-            registration_journal::on_persisted(&mut self.state, saved.is_ok());
+            restart_state::on_persisted(&mut self.state, saved.is_ok());
         }
-        registration_journal::unsaved(&self.state)
+        restart_state::unsaved(&self.state)
     }
 
     /// Describes how each check of `service` and each node-level check is running: for example,
@@ -311,7 +309,7 @@ impl AgentCore {
         alias::follow(&mut self.state);
         inherit::count_results(&mut self.state);
         anti_entropy::flush(&mut self.state);
-        registration_journal::flush(&mut self.state);
+        restart_state::flush(&mut self.state);
         self.take_effects()
     }
 
@@ -411,7 +409,7 @@ impl AgentCore {
             Timer::SuspendCheck => {}
             Timer::FullSync => anti_entropy::on_full_sync(state),
             Timer::RetryDenied => catalog_tokens::on_retry_due(state),
-            Timer::Persist => registration_journal::save(state),
+            Timer::Persist => restart_state::save(state),
             // An agent that has replaced a Consul agent delays its catalog writes until its checks
             // have run once. The time limit for that delay has expired, so let the writes go ahead.
             Timer::FirstResults => inherit::complete(state),
@@ -436,7 +434,7 @@ impl AgentCore {
 
     /// Handles the result of a save. If it has failed, fails the requests that waited for it.
     fn on_persisted(&mut self, result: Result<(), String>) {
-        registration_journal::on_persisted(&mut self.state, result.is_ok());
+        restart_state::on_persisted(&mut self.state, result.is_ok());
         let Err(reason) = result else { return };
         let lines_on_disk = self.state.journal.saved;
         for (id, _) in self

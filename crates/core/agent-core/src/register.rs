@@ -27,7 +27,7 @@ use crate::check::probe::{ProbeSpec, TcpProbe};
 use crate::check::{Check, PersistedCheck, Stage, run};
 use crate::effect::{Effect, Effects, Note};
 use crate::error::RequestError;
-use crate::registration_journal::{Line, PersistedState, RegistrationLine};
+use crate::restart_state::{Line, PersistedState, RegistrationLine};
 use crate::service::sidecar_ports::SidecarPorts;
 use crate::service::{Service, sidecar, validate};
 use crate::settings::Scripts;

@@ -14,7 +14,7 @@ use crate::check::history::Inheritance;
 use crate::check::table::CheckTable;
 use crate::effect::{Change, Effects};
 use crate::input::ProxyFacts;
-use crate::registration_journal::Journal;
+use crate::restart_state::Journal;
 use crate::service::Service;
 use crate::settings::Settings;
 use crate::timers::Schedule;

@@ -58,7 +58,7 @@ pub enum Effect {
         /// the leader has sent. On failure, it holds the error to return to the client.
         result: Result<ConfirmedRead, ClusterError>,
     },
-    /// Answer the query of another server with [`crate::requests::answer_query`], on another
+    /// Answer the query of another server with [`crate::blocking_reads::answer_query`], on another
     /// thread, and send the message that it returns.
     AnswerQuery(RemoteQuery),
     /// Answer the client that has sent a signal. A signal is a request that changes only the

@@ -14,6 +14,7 @@
 
 pub mod agents;
 mod apply;
+pub mod blocking_reads;
 mod bootstrap;
 mod clock;
 pub mod cluster_identity;
@@ -34,9 +35,9 @@ mod message;
 pub mod name_conflicts;
 mod no_leader;
 mod processes;
+pub mod rate_limits;
 mod replica;
 mod request_types;
-pub mod requests;
 #[cfg(test)]
 mod tests;
 

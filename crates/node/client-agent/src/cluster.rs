@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use futures_util::stream;
 use tokio::time::timeout;
-use tribune_agent_core::server_requests::RequestKind;
+use tribune_agent_core::server_failover::RequestKind;
 use tribune_base::entropy::random_u64;
 use tribune_cluster::export::Export;
-use tribune_cluster::feed::Feeds;
+use tribune_cluster::feed_streams::Feeds;
 use tribune_cluster::login::{Login, LoginOutcome};
 use tribune_cluster::server_call::{CallOutcome, CopyCall, MeshCall, ServerCall};
 use tribune_cluster::shared_answer::SharedAnswer;
@@ -25,16 +25,17 @@ use tribune_cluster::{
     Pending, PendingResult, Read, Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use tribune_replica::ENTRY_BYTES_MAX;
+use tribune_replica::blocking_reads::{Priority, check_datacenter};
 use tribune_replica::consul_members::ConsulQuorum;
-use tribune_replica::requests::{Priority, RateLimit, check_datacenter};
+use tribune_replica::rate_limits::RateLimit;
 use tribune_rpc::agent_message;
 use tribune_rpc::agent_message::{AgentWork, ExportStep, Reply};
 use tribune_state::acl::{AclCommand, AclKind};
 use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 
 use super::ClientAgent;
-use super::server_link::{ServerLink, lock};
 use crate::dns_memory::AgentMemory;
+use crate::server_connection::{ServerLink, lock};
 
 /// How long the agent waits for a server to explain why there is no leader.
 const EXPLANATION_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -15,23 +15,23 @@ use tokio_util::sync::CancellationToken;
 use tribune_agent_core::cache::{
     ClientRead, ReadInput, ReadMode, ReadStep, Refusal, RememberedAnswer, WaitStep,
 };
-use tribune_agent_core::server_requests::RequestKind;
+use tribune_agent_core::server_failover::RequestKind;
 use tribune_agent_core::streamed_views::Confirmation;
 use tribune_base::clock::whole_ms;
 use tribune_base::entropy::random_u64;
 use tribune_cluster::ClusterError::{LeadershipLost, NoLeader};
-use tribune_cluster::feed::batch_of;
+use tribune_cluster::feed_streams::batch_of;
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{ClusterError, Consistency, Contact, Read, Wait};
-use tribune_replica::requests::{Priority, check_datacenter, wait_time};
+use tribune_replica::blocking_reads::{Priority, check_datacenter, wait_time};
 use tribune_rpc::agent_message::AgentRead;
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedQuery;
 use tribune_state::{Answer, Caller, Query, Source};
 
 use super::keepers::Keepers;
-use super::server_link::{ReadResult, ReceivedRows, Remote, ServerLink};
 use super::store::CacheStore;
+use crate::server_connection::{ReadResult, ReceivedRows, Remote, ServerLink};
 
 type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
 

@@ -29,9 +29,9 @@ use tribune_state::codec::{encode_answer, encode_query, encoded_bytes};
 use tribune_state::feed::FeedTopic;
 use tribune_state::{Answer, Caller, Permissions, Query};
 
-use super::server_link::{ServerLink, lock};
 use super::view_stream;
 use crate::cache_file;
+use crate::server_connection::{ServerLink, lock};
 
 const FILE: &str = "views.bin";
 /// The size limit for the file in which the agent saves its cached server data.

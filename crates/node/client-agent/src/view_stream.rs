@@ -9,16 +9,16 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tribune_agent_core::streamed_views::StreamId;
 use tribune_base::entropy::random_u64;
-use tribune_cluster::feed::batch_of;
+use tribune_cluster::feed_streams::batch_of;
 use tribune_cluster::{ClusterError, Consistency};
-use tribune_replica::requests::wait_time;
+use tribune_replica::blocking_reads::wait_time;
 use tribune_rpc::agent_message::{AgentWork, Reply};
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedQuery;
 use tribune_state::{Caller, Query};
 
-use super::server_link::ReceivedAnswer;
 use super::store::{CacheStore, StoreState};
+use crate::server_connection::ReceivedAnswer;
 
 /// The pause before a stream restarts, so that one that keeps ending cannot keep a server busy.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);

@@ -8,7 +8,7 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod export;
-pub mod feed;
+pub mod feed_streams;
 pub mod login;
 pub mod server_call;
 pub mod shared_answer;
@@ -18,9 +18,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-pub use tribune_replica::requests::{
-    ClusterError, Consistency, LimitMode, Read, Wait, Write, WriteNote,
+pub use tribune_replica::blocking_reads::{
+    ClusterError, Consistency, Read, Wait, Write, WriteNote,
 };
+pub use tribune_replica::rate_limits::LimitMode;
 pub use tribune_replica::{
     ElectionCause, HandOver, MemberStatus, REPORT_INTERVAL, Signal, SignalOutcome, relay,
 };
@@ -30,7 +31,7 @@ use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Caller, Command, Index, Outcome, Permissions, Query, View};
 
 use crate::export::Export;
-use crate::feed::Feeds;
+use crate::feed_streams::Feeds;
 use crate::login::{Login, LoginOutcome};
 use crate::server_call::{CallOutcome, ServerCall};
 use crate::shared_answer::{Rows, SharedAnswer};

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-pub use tribune_replica::requests::answer_cache::CountedAnswer;
-use tribune_replica::requests::answer_cache::rows_bytes;
+pub use tribune_replica::blocking_reads::answer_cache::CountedAnswer;
+use tribune_replica::blocking_reads::answer_cache::rows_bytes;
 use tribune_state::codec::{encode_answer, encoded_bytes};
 use tribune_state::replication::CopiedRow;
 use tribune_state::{Answer, Body};
@@ -303,7 +303,7 @@ impl<T> Deref for Rows<T> {
 
 #[cfg(test)]
 mod tests {
-    use tribune_replica::requests::answer_cache::CacheSize;
+    use tribune_replica::blocking_reads::answer_cache::CacheSize;
     use tribune_state::config_entry::EntryRow;
     use tribune_state::replication::{
         EpochIndex, RowVersion, SourceChanges, SourceHead, VersionedRow,

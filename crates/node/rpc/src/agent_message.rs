@@ -16,7 +16,7 @@ use tribune_cluster::export::ExportHead;
 use tribune_cluster::login::{Login, LoginOutcome};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_positional::DeserializePositional;
-use tribune_replica::requests::{ClusterError, Consistency, Write};
+use tribune_replica::blocking_reads::{ClusterError, Consistency, Write};
 use tribune_replica::{MessageError, Signal, SignalOutcome};
 use tribune_state::feed::Seal;
 use tribune_state::{Caller, Command, Origin, Outcome};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Signal, SignalOutcome};
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::config_entry::WILDCARD;
 use tribune_state::session::SessionQuery;

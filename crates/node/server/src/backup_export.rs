@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use tribune_cluster::export::Export;
 use tribune_cluster::{Cluster as _, ClusterError, Read};
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_rpc::agent_message::{ExportStep, Reply};
 use tribune_state::Query;
 use tribune_state::acl::{Caller, Resource};

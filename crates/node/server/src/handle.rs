@@ -23,13 +23,13 @@ use tribune_cluster::{
     Cluster as _, ClusterError, ClusterLimits, ClusterStatus, Contact, MemoryUse, Pending, Read,
     Signal, SignalOutcome, Status, Upkeep, Write,
 };
+use tribune_replica::blocking_reads::{
+    Priority, ReadRequest, ReadStep, ServerAccess, Wakeup, check_datacenter,
+};
 use tribune_replica::cluster_identity::ClusterTag;
 use tribune_replica::consul_members::{ConsulQuorum, ServingPolicy, needs_current_data};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::requests::{
-    Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, RequestSender, ServerAccess,
-    Wakeup, check_datacenter,
-};
+use tribune_replica::rate_limits::{RateVerdict, RequestLimits, RequestSender};
 use tribune_replica::{Input, NO_LEADER, Role};
 use tribune_send_sync::SendSync;
 use tribune_sorted::SortedMap;

@@ -13,7 +13,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tribune_cluster::{ClusterError, Write};
-use tribune_replica::requests::Priority;
+use tribune_replica::blocking_reads::Priority;
 use tribune_replica::{ConfirmedRead, Input, ServerMessage, Signal, SignalOutcome};
 use tribune_state::codec::encoded_bytes;
 use tribune_state::stamp::Origin;

@@ -9,7 +9,7 @@ mod backup_export;
 mod calls;
 mod client_agents;
 mod data_dir;
-mod datacenter_admin;
+mod datacenter_links;
 mod datacenter_tunnel;
 mod disk_thread;
 mod fatal_errors;

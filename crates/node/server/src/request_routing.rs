@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::Either;
 use tribune_cluster::export::Export;
-use tribune_cluster::feed::Feeds;
+use tribune_cluster::feed_streams::Feeds;
 use tribune_cluster::login::{Login, LoginOutcome};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::shared_answer::SharedAnswer;
@@ -13,7 +13,7 @@ use tribune_cluster::{
     Cluster, ClusterError, Consistency, Memory, NoMemory, PendingResult, Read, Signal,
     SignalOutcome, Write,
 };
-use tribune_replica::requests::{ServerAccess as _, current_view};
+use tribune_replica::blocking_reads::{ServerAccess as _, current_view};
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 

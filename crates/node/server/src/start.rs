@@ -21,10 +21,10 @@ use tribune_cluster::ClusterStatus as _;
 use tribune_disk::FileDisk;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_os::clock::{since_boot, unix_time};
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_replica::boot::{self, BootError};
 use tribune_replica::cluster_identity::ClusterId;
-use tribune_replica::requests::ServerAccess as _;
-use tribune_replica::{AutomaticEntries, Hello, Replica, ReplicaConfig, requests};
+use tribune_replica::{AutomaticEntries, Hello, Replica, ReplicaConfig, blocking_reads};
 use tribune_state::NodeName;
 use tribune_state::catalog::Register;
 use tribune_state::cluster_settings::{AutopilotSettings, ServerRow};
@@ -478,7 +478,7 @@ fn start_notifier(shared: Arc<Shared>) -> std::io::Result<Sender<()>> {
     let (notifier, published) = channel();
     spawn_thread(NOTIFIER_THREAD, move || {
         while published.recv().is_ok() {
-            requests::announce(&*shared, |waker, woken| {
+            blocking_reads::announce(&*shared, |waker, woken| {
                 // Sending fails only if the client has disconnected, which needs no handling.
                 let _ = waker.send(woken);
             });

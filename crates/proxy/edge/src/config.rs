@@ -16,9 +16,10 @@ use tribune_request_log::{Recorder, SetupError};
 use tribune_routes::model::Step;
 use tribune_routes::settings::Settings;
 
+use crate::middlewares::basic_auth::UsersError;
+use crate::middlewares::forward_auth::InvalidUrl;
+use crate::middlewares::{basic_auth, forward_auth};
 use crate::recorder;
-use crate::steps::basic_auth::{self, UsersError};
-use crate::steps::forward_auth::{self, InvalidUrl};
 use crate::tls::{PreparedTls, TlsSetupError};
 
 pub struct Config {

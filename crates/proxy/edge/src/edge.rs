@@ -26,11 +26,11 @@ use tribune_routes::table::{Changes, Table};
 use crate::backends::{Backends, CatalogWatch, Rows, SharedRow, status};
 use crate::config::Config;
 use crate::lock;
+use crate::middlewares::basic_auth::UserFiles;
+use crate::middlewares::counters::Counters;
 use crate::plan::Plan;
 use crate::port::Port;
 use crate::shared::{Challenges, Routing, Shared};
-use crate::steps::basic_auth::UserFiles;
-use crate::steps::counters::Counters;
 use crate::tls::ServerTls;
 
 /// A handle to an edge proxy. All clones control the same proxy.

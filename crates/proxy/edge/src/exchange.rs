@@ -16,9 +16,9 @@ use tribune_balancer::proxy::router::Exchange;
 use tribune_request_log::{Labels, Record};
 use tribune_routes::table::Entry;
 
+use crate::middlewares::PlannedStep;
+use crate::middlewares::in_flight::Permit;
 use crate::plan::Plan;
-use crate::steps::PlannedStep;
-use crate::steps::in_flight::Permit;
 use crate::sticky::Affinity;
 
 #[derive(Default)]

@@ -24,11 +24,11 @@ use tribune_routes::model::{
 use tribune_routes::table::{Entry, Found, LookupError};
 
 use crate::exchange::OpenExchange;
+use crate::middlewares::headers::{X_REAL_IP, host_of};
+use crate::middlewares::{Authentication, PlannedStep, forbidden, headers};
 use crate::plan::{Plan, closed};
 use crate::session::HttpSession;
 use crate::shared::{Challenges, Routing};
-use crate::steps::headers::{self, X_REAL_IP, host_of};
-use crate::steps::{Authentication, PlannedStep, forbidden};
 use crate::{forwarded, split, tls, trailers};
 
 /// Handles one HTTP request: finds its route, runs the route's middleware, and chooses a backend.

@@ -14,13 +14,13 @@ mod edge;
 mod exchange;
 mod forwarded;
 mod handler;
+mod middlewares;
 mod plan;
 mod port;
 mod recorder;
 mod session;
 mod shared;
 mod split;
-mod steps;
 mod sticky;
 #[cfg(test)]
 mod tests;

@@ -14,9 +14,9 @@ use tribune_routes::model::{Action, HostHeader, Origin, Rewrite, Route};
 use tribune_routes::table::Entry;
 
 use crate::backends::{Backends, Slot};
-use crate::steps::PlannedStep;
-use crate::steps::basic_auth::UserFiles;
-use crate::steps::counters::Counters;
+use crate::middlewares::PlannedStep;
+use crate::middlewares::basic_auth::UserFiles;
+use crate::middlewares::counters::Counters;
 use crate::sticky::Sticky;
 
 pub(crate) struct Plan {

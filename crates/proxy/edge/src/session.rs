@@ -22,9 +22,9 @@ use tribune_routes::table::Entry;
 use crate::config::Config;
 use crate::exchange::OpenExchange;
 use crate::handler::RequestHandler;
+use crate::middlewares::{PlannedStep, forbidden};
 use crate::plan::{Plan, closed};
 use crate::port::Port;
-use crate::steps::{PlannedStep, forbidden};
 use crate::tls::Handshake;
 use crate::{forwarded, split};
 

@@ -17,8 +17,8 @@ use tribune_cert_store::CertificateStore;
 use tribune_routes::table::Table;
 
 use crate::config::Config;
-use crate::steps::basic_auth::Hashers;
-use crate::steps::rate_limit::Buckets;
+use crate::middlewares::basic_auth::Hashers;
+use crate::middlewares::rate_limit::Buckets;
 use crate::tls::ServerTls;
 
 pub(crate) struct Shared {

@@ -9,9 +9,9 @@ use hyper::HeaderMap;
 use tribune_request_log::Recorder;
 use tribune_routes::table::Entry;
 
+use crate::middlewares::headers::{are_alike, remove_if};
+use crate::middlewares::{Authentication, PlannedStep};
 use crate::plan::Plan;
-use crate::steps::headers::{are_alike, remove_if};
-use crate::steps::{Authentication, PlannedStep};
 
 /// Returns a function that filters the trailers of a request on the route `entry`. It removes each
 /// trailer that has the name of a header that this proxy sets or removes, so that clients cannot

@@ -6,7 +6,7 @@
 use std::fs;
 
 use tempfile::TempDir;
-use tribune_config::{RuntimeConfig, known_keys};
+use tribune_config::{RuntimeConfig, keys_and_defaults};
 use tribune_state::Caller;
 use tribune_state::acl::Resource;
 
@@ -14,7 +14,9 @@ use super::{client_config, server_config};
 use crate::agent_tokens::{AgentAccess, TOKENS_FILE, TokenKind};
 
 fn with_token(mut config: RuntimeConfig, kind: &str, secret: &str) -> RuntimeConfig {
-    let key = known_keys::find(&format!("acl.tokens.{kind}")).unwrap().key;
+    let key = keys_and_defaults::find(&format!("acl.tokens.{kind}"))
+        .unwrap()
+        .key;
     config.settings.replace(key, secret.into());
     config
 }

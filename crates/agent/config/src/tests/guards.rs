@@ -3,7 +3,7 @@
 
 use super::used::fragment;
 use super::{agent, to_hcl};
-use crate::known_keys::{Guard, KeyType, Row, find, rows};
+use crate::keys_and_defaults::{Guard, KeyType, Row, find, rows};
 
 /// Parts of the names of keys that keep others out.
 const WORDS: &[&str] = &[

@@ -1146,7 +1146,7 @@ proptest! {
 }
 
 fn keys() -> Vec<&'static str> {
-    known_keys::rows()
+    keys_and_defaults::rows()
         .map(|row| row.key)
         .filter(|key| !key.ends_with("1.9"))
         .collect()

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use super::{agent, to_hcl};
-use crate::known_keys::{KeyType, Row, rows};
+use crate::keys_and_defaults::{KeyType, Row, rows};
 
 /// Settings for keys that need others to have an effect, or that do not accept any value.
 const VALUES: &[(&str, &str)] = &[

@@ -5,7 +5,8 @@
 
 use tribune_api::suggestions::edit_distance;
 
-use crate::known_keys::{self, Row};
+use crate::keys_and_defaults;
+use crate::keys_and_defaults::Row;
 
 /// The advice for an unknown key, as the end of a sentence. The key is in lower case.
 pub fn unknown_key(unknown: &str) -> String {
@@ -39,7 +40,7 @@ fn nearest(unknown: &str) -> Option<&'static str> {
 
     // Among equally similar keys, prefer one in the same block, and then one that is not
     // deprecated.
-    let row = known_keys::rows().min_by_key(|row| {
+    let row = keys_and_defaults::rows().min_by_key(|row| {
         let is_in_other_block = block(unknown) != block(row.key);
         let is_deprecated = row.alias_of.is_some();
         (
@@ -259,17 +260,17 @@ mod tests {
     #[test]
     fn keys_of_old_versions_are_not_known_and_lead_to_known_ones() {
         for (key, instead) in REMOVED_KEYS {
-            assert!(known_keys::find(key).is_none(), "{key}");
+            assert!(keys_and_defaults::find(key).is_none(), "{key}");
             let named = instead
                 .strip_prefix("use ")
                 .and_then(|rest| rest.split([',', ' ']).next());
             let is_known =
-                |key: &str| known_keys::find(key).is_some_and(|row| row.alias_of.is_none());
+                |key: &str| keys_and_defaults::find(key).is_some_and(|row| row.alias_of.is_none());
             assert!(named.is_none_or(is_known), "{instead}");
         }
         for (name, meant) in SYNONYMS {
             assert!(
-                known_keys::find(name).is_none() && known_keys::find(meant).is_some(),
+                keys_and_defaults::find(name).is_none() && keys_and_defaults::find(meant).is_some(),
                 "{name}"
             );
         }

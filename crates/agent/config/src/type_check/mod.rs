@@ -15,10 +15,11 @@ use tribune_api::visible;
 
 use super::definitions;
 use super::error::{ConfigError, Findings, TEXT_CHARS_MAX, error_list, shortened};
-use super::known_keys::{self, KeyType, Row};
 use super::settings::Settings;
 use super::validation::load_balancers;
 use super::value::{Data, Member, Position, Value};
+use crate::keys_and_defaults;
+use crate::keys_and_defaults::{KeyType, Row};
 
 /// The path of the top level of a file.
 const ROOT_PATH: &str = "";
@@ -80,9 +81,9 @@ impl Reader<'_> {
         for member in members {
             let spelled_path = join(spelled_path, &member.key);
             let path = join(path, &member.key.to_lowercase());
-            if let Some(row) = known_keys::find(&path) {
+            if let Some(row) = keys_and_defaults::find(&path) {
                 self.read_key(row, &spelled_path, &path, member);
-            } else if known_keys::is_block(&path) {
+            } else if keys_and_defaults::is_block(&path) {
                 self.read_block(&spelled_path, &path, &member.value);
             } else {
                 let advice = || advice::unknown_key(&path);

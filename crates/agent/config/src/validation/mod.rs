@@ -32,13 +32,13 @@ use tribune_state::acl::SECRET_BYTES_MAX;
 use tribune_watch::ConfiguredWatch;
 
 use super::error::Findings;
-use super::known_keys::values::LogLevel;
-use super::known_keys::{Guard, KeyType, Row};
 use super::runtime::{
     DnsConfig, FlapConfig, Host, LimitsConfig, ListenAddress, NodeConfig, RuntimeConfig, UiConfig,
 };
 use super::settings::Settings;
 use super::{local_services, tls};
+use crate::keys_and_defaults::values::LogLevel;
+use crate::keys_and_defaults::{Guard, KeyType, Row};
 
 /// Checks each value on its own against the type of its key, such as duration or CIDR.
 pub fn values(settings: &Settings, findings: &mut Findings) {

@@ -5,7 +5,6 @@ pub mod answer_memory;
 pub mod balancers;
 mod budgets;
 pub mod cached_reads;
-pub mod events;
 pub mod fragments;
 pub mod lifecycle;
 pub mod metrics;
@@ -38,7 +37,6 @@ use tribune_state::filter::FilterError;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Caller, Query};
 
-use self::events::EventRing;
 use self::lifecycle::{Lifecycle, LongWork};
 use self::metrics::HttpMetrics;
 use self::parts::{AgentParts, Membership, Monitoring, Security};
@@ -49,6 +47,7 @@ use crate::api::fragments::Fragments;
 use crate::meta::Meta;
 use crate::options::Options;
 use crate::route::{Route, UI_PATTERN};
+use crate::user_events::EventRing;
 
 /// The state that all handlers use. A reload makes a clone with the new configuration, which shares
 /// everything else with the old value.

@@ -9,7 +9,6 @@
 
 mod all_datacenters;
 pub mod api_handle;
-pub mod audit;
 pub mod guards;
 mod other_datacenter;
 pub mod proxy_port;
@@ -31,7 +30,7 @@ use tribune_http_server::params::{decode_percent, is_printable, shown_target};
 use tribune_http_server::reply::accepts_gzip;
 use tribune_state::acl::Denial;
 
-use crate::dispatch::audit::AuditedRequest;
+use crate::audit_lines::AuditedRequest;
 use crate::dispatch::redirect::redirect;
 use crate::error::unknown_path;
 use crate::route::{Action, Route, UI_PATTERN};

@@ -22,7 +22,7 @@ use tribune_http_server::reply::ReplyBody;
 use tribune_http_server::{HangUp, Reply, Service};
 use tribune_os::net::rounds;
 
-use crate::audit_notes::AuditNotes;
+use crate::audit_lines::notes::AuditNotes;
 use crate::error::{ANSWERS_BUSY, TARGETS_BUSY};
 use crate::{Api, Call, HttpError};
 

@@ -9,7 +9,7 @@ use tribune_api::acl as wire;
 use tribune_api::decode::{Unknown, decode};
 use tribune_auth::agent_tokens::new_id;
 use tribune_auth::login::{Method, check_rule};
-use tribune_http_api::audit_notes::AuditNotes;
+use tribune_http_api::audit_lines::notes::AuditNotes;
 use tribune_http_api::error::undecodable;
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
@@ -156,7 +156,7 @@ async fn decode_row(body: RequestBody, kind: AclKind) -> Result<AclRow, HttpErro
 /// Parses the rules of a policy, the settings of an auth method, or the selector of a binding rule.
 /// Returns the row with the compiled rules, and with the immutable fields of its stored version.
 async fn validate(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRow>, HttpError> {
-    tribune_config::policy::compile(&mut row)?;
+    tribune_config::acl_policy_parser::compile(&mut row)?;
     match &mut row.details {
         Details::Method(method) => {
             if let Some(Details::Method(old)) = find(api, caller, AclKind::Method, &row.id)

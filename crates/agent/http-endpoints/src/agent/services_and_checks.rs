@@ -17,8 +17,8 @@ use tribune_api::health::{
 };
 use tribune_api::messages;
 use tribune_dns::names;
-use tribune_http_api::audit_notes::AuditNotes;
-use tribune_http_api::audit_sessions::EndingSessions;
+use tribune_http_api::audit_lines::notes::AuditNotes;
+use tribune_http_api::audit_lines::sessions::EndingSessions;
 use tribune_http_api::convert::content_hash::content_hash;
 use tribune_http_api::filter::{filter, filter_of_checks, matching};
 use tribune_http_api::meta::mark_filtered;

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use futures_util::stream;
 use hyper::header::{CACHE_CONTROL, HeaderName, HeaderValue};
 use tokio::time::{Instant, sleep_until};
-use tribune_cluster::feed::{BOOKMARK_INTERVAL, FeedReader, ReaderStart};
+use tribune_cluster::feed_streams::{BOOKMARK_INTERVAL, FeedReader, ReaderStart};
 use tribune_cluster::shared_answer::Rows;
-use tribune_cluster::{Contact, Read, feed};
+use tribune_cluster::{Contact, Read, feed_streams};
 use tribune_http_api::api::reports::{ListenerKey, Listening};
 use tribune_http_api::feed_request::{FeedRequest, Filters, Start, Values};
 use tribune_http_api::options::Options;
@@ -52,7 +52,8 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let after = match start {
         Start::Snapshot => None,
         Start::Now => {
-            let latest = feed::read(&*api.cluster, FeedQuery::default(), read.clone()).await?;
+            let latest =
+                feed_streams::read(&*api.cluster, FeedQuery::default(), read.clone()).await?;
             Some(latest.end)
         }
         Start::After(position) => Some(position),
@@ -73,7 +74,7 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         after,
         is_for_view: false,
     };
-    let first_batch = feed::read(&*api.cluster, query.clone(), read).await?;
+    let first_batch = feed_streams::read(&*api.cluster, query.clone(), read).await?;
     let mut feed = Box::new(Feed {
         _listening: query.topics.iter().filter_map(report_watched_key).collect(),
         api,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tribune_cluster::Read;
 use tribune_http_api::Api;
-use tribune_http_api::audit_notes::AuditNotes;
+use tribune_http_api::audit_lines::notes::AuditNotes;
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::{Caller, Index, Key, Source, query};
 

@@ -5,7 +5,7 @@ use hyper::Method;
 use hyper::header::{ACCEPT, HeaderValue};
 use serde_json::{Value, json};
 use tribune_api::messages;
-use tribune_config::known_keys::{Row, find, rows};
+use tribune_config::keys_and_defaults::{Row, find, rows};
 use tribune_http_api::{Call, answer};
 
 use super::memory::{Agent, api, ask};

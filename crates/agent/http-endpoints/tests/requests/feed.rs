@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use tokio::time::advance;
-use tribune_cluster::feed::BOOKMARK_INTERVAL;
+use tribune_cluster::feed_streams::BOOKMARK_INTERVAL;
 use tribune_http_api::Api;
 use tribune_http_endpoints::ROUTES;
 

@@ -29,7 +29,7 @@ use crate::requests::{
     DRY_RUN, PUSH, Params, REASON, Requests, YES, confirm, count, failure, params, print_left_out,
     quoted, with_params,
 };
-use crate::{datacenters, file_formats};
+use crate::{datacenters, syntax_checks};
 
 pub const PUSH_COMMAND: Command = Command {
     name: "kv push",
@@ -458,7 +458,7 @@ fn files_to_values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, V
     let mut total_bytes = 0;
     let mut errors = Vec::new();
     for (name, content) in files {
-        let file_values = match file_formats::Format::of(&name) {
+        let file_values = match syntax_checks::Format::of(&name) {
             Some((stem, format)) if flags.bool("spread") => format.spread(stem, &content),
             Some((_, format)) if checks_syntax => format
                 .check(&content)
@@ -497,11 +497,11 @@ fn files_to_values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, V
 fn insert_new(
     values: &mut Files,
     pairs: Vec<(String, Vec<u8>)>,
-) -> Result<(), file_formats::FormatError> {
+) -> Result<(), syntax_checks::FormatError> {
     for (key, value) in pairs {
         let replaced = values.insert(key.clone(), value.into());
         if replaced.is_some() {
-            return Err(file_formats::FormatError::RepeatedKey(key));
+            return Err(syntax_checks::FormatError::RepeatedKey(key));
         }
     }
     Ok(())

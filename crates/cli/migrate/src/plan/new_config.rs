@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 use tribune_api::visible;
 use tribune_cli_base::Failure;
 use tribune_cli_base::output::indented;
-use tribune_config::known_keys::{Guard, Row};
+use tribune_config::keys_and_defaults::{Guard, Row};
 use tribune_config::{AgentArgs, Machine};
 use tribune_sorted::{SortedMap, SortedSet};
 

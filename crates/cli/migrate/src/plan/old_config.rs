@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value as Json;
 use tribune_cli_base::{Failure, failed};
-use tribune_config::known_keys::{self, KeyType, Row};
+use tribune_config::keys_and_defaults::{KeyType, Row};
 use tribune_config::value::{Data, Position, Value};
-use tribune_config::{Environment as _, Machine, hcl, json};
+use tribune_config::{Environment as _, Machine, hcl, json, keys_and_defaults};
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
 
@@ -86,7 +86,7 @@ impl OldConfig {
     pub fn rows(&self) -> impl Iterator<Item = (&'static Row, &Json)> {
         self.values
             .iter()
-            .filter_map(|(key, value)| Some((known_keys::find(key)?, value)))
+            .filter_map(|(key, value)| Some((keys_and_defaults::find(key)?, value)))
     }
 
     /// Adds the settings in a block, or in a list of blocks. `prefix` is the block's full key with
@@ -107,9 +107,9 @@ impl OldConfig {
                 continue;
             }
             let key = format!("{prefix}{}", member.key.to_lowercase());
-            match known_keys::find(&key) {
+            match keys_and_defaults::find(&key) {
                 Some(row) => self.set(row, &member.value),
-                None if known_keys::is_block(&key) => {
+                None if keys_and_defaults::is_block(&key) => {
                     self.add_block(&format!("{key}."), &member.value)
                 }
                 None => {

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 use tribune_cli_base::decode;
-use tribune_config::known_keys::{self as keys, Guard};
+use tribune_config::keys_and_defaults as keys;
+use tribune_config::keys_and_defaults::Guard;
 
 use super::*;
 use crate::plan::findings::Severity;

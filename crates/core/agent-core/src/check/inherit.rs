@@ -16,7 +16,7 @@ use crate::check::history::Inheritance;
 use crate::check::plan::{INTERVAL_MIN, Run};
 use crate::check::{Check, run};
 use crate::input::{CatalogSnapshot, SeenIndexes};
-use crate::registration_journal::Line;
+use crate::restart_state::Line;
 use crate::state::State;
 use crate::timers::timer_queue::Timer;
 

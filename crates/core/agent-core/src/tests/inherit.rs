@@ -70,7 +70,7 @@ fn a_crash_before_the_first_read_changes_nothing() {
     world.faults.reads_fail = false;
     assert_passes_for(&mut world, 2000);
     assert!(
-        !crate::registration_journal::read(&world.file)
+        !crate::restart_state::read(&world.file)
             .unwrap()
             .inherits_statuses
     );

@@ -251,10 +251,7 @@ fn unsaved_changes_can_be_saved_at_shutdown() {
         .register_check(r#"{"ID":"t","Name":"n","TTL":"1h"}"#)
         .unwrap();
     world.run_for(5.0);
-    assert_eq!(
-        crate::registration_journal::unsaved(&world.core.state),
-        None
-    );
+    assert_eq!(crate::restart_state::unsaved(&world.core.state), None);
     world.ttl("t", "passing", "fine").unwrap();
     let Some(Save::Replace(bytes)) = world.core.stop(None) else {
         panic!("nothing to save")

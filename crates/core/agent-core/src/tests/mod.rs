@@ -432,7 +432,7 @@ impl World {
 
     /// Restarts the agent with these declarations in its configuration files.
     fn restart(&mut self, services: &[&str], checks: &[&str]) {
-        if let Some(Save::Replace(bytes)) = crate::registration_journal::unsaved(&self.core.state) {
+        if let Some(Save::Replace(bytes)) = crate::restart_state::unsaved(&self.core.state) {
             self.file = bytes;
         }
         let settings = Settings {

@@ -30,10 +30,10 @@ use tribune_state::acl::AgentTokens;
 
 pub(super) use self::ask::Keepers;
 pub(super) use self::hold::Keeper;
-use super::server_link::Dialer;
 use super::store::CacheStore;
 use crate::cache_file;
 use crate::keepers::credentials::KeeperCredentials;
+use crate::server_connection::Dialer;
 
 /// The file in the data directory with the last known addresses of the keepers. A keeper is a
 /// client agent that caches services for other agents to use during a server outage.

@@ -43,9 +43,10 @@ pub use self::diagnosis::keep_diagnosing;
 pub use self::diagnosis::state::DiagnosisState;
 pub use self::mode::{NEW_LEADER_EVENT, await_current};
 pub use self::settings::{BackupRequest, CallSettings};
-use super::datacenter_admin::{self, LocalServer, links};
 use super::federation_driver::{self, CurrentContext};
 use super::{Server, access, mesh, prepared_queries};
+use crate::datacenter_links;
+use crate::datacenter_links::{LocalServer, links};
 
 /// Why a server refuses a client agent. Both the server and the agent log the message.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -218,7 +219,7 @@ impl mesh::MeshHost for Server {
     }
 
     fn wan_datacenters(&self) -> WanDatacenters {
-        datacenter_admin::in_wan_pool(&local_server(self))
+        datacenter_links::in_wan_pool(&local_server(self))
     }
 
     fn context(&self) -> CurrentContext {
@@ -271,7 +272,7 @@ async fn remove_datacenter(
     name: &str,
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
-    if let Err(error) = datacenter_admin::remove(&local_server(server), name).await {
+    if let Err(error) = datacenter_links::remove(&local_server(server), name).await {
         return Ok(CallOutcome::Failed(error.to_string()));
     }
     mesh::ledger::forget(server, name, caller).await?;

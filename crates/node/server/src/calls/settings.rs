@@ -14,7 +14,7 @@ use tribune_rpc::PortAccess;
 
 use super::diagnosis::state::DiagnosisState;
 use crate::Server;
-use crate::datacenter_admin::DatacenterState;
+use crate::datacenter_links::DatacenterState;
 use crate::federation_driver::CopiesState;
 use crate::mesh::MeshState;
 

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
-use tribune_replica::requests::{Priority, ServerAccess};
+use tribune_replica::blocking_reads::{Priority, ServerAccess};
 use tribune_rpc::agent_message::{
     AgentRead, AgentRequest, AgentWork, AnswerHead, Content, PART_BYTES, Reply,
 };

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
-use tribune_cluster::feed::{FeedReader, ReaderStart};
-use tribune_cluster::{ClusterError, ClusterStatus as _, Read, feed};
+use tribune_cluster::feed_streams::{FeedReader, ReaderStart};
+use tribune_cluster::{ClusterError, ClusterStatus as _, Read, feed_streams};
 use tribune_pki::signatures;
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_rpc::agent_message::Reply;
 use tribune_state::codec::decode_query;
 use tribune_state::feed::{FeedTopic, Seal};
@@ -116,7 +116,7 @@ async fn begin(
         source: Source::Agent,
         ..Read::stale(&caller)
     };
-    let first = feed::read(server, (*query).clone(), read).await?;
+    let first = feed_streams::read(server, (*query).clone(), read).await?;
     handler.send_rows(first.shared().clone()).await;
     let service = match query.topics.as_slice() {
         [FeedTopic::Service(service)] => Some((service.clone(), caller.clone())),

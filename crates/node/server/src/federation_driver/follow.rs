@@ -13,7 +13,7 @@ use tribune_base::task::{join_all, spawn_blocking};
 use tribune_cluster::{Cluster, ClusterError, PendingResult, Read, Wait, Write};
 use tribune_federation::logins::REVOCATION_WAIT_MAX;
 use tribune_federation::{CopyError, FollowInput, FollowStep, Follower, differences};
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::replication::{CopyQuery, CopyScope, SourceChanges};
 use tribune_state::{Caller, Command, Index, query};
 

@@ -29,7 +29,7 @@ use tribune_cluster::{ClusterError, Write, WriteNote};
 pub use tribune_federation::Settings;
 use tribune_federation::{CopyError, ServerContext};
 use tribune_metrics::Registry;
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::acl::Denial;
 use tribune_state::level::LEVEL_DELETIONS;
 use tribune_state::replication::{CopyDetail, CopyQuery, CopyScope};

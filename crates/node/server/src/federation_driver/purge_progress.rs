@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tribune_agent_core::server_requests::DIAL_LONGEST;
+use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_api::operator::copies::Unreached;
 use tribune_base::task::join_all;
 use tribune_cluster::server_call::{CallOutcome, CopyCall, ServerCall};

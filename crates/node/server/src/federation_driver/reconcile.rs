@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use tribune_agent_core::server_requests::DIAL_LONGEST;
+use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_base::task::{boxed, join_all};
 use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};

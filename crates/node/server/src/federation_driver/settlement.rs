@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use tokio::time::timeout;
-use tribune_agent_core::server_requests::DIAL_LONGEST;
+use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_api::operator::copies::{Differences, Settlement, Side};
 use tribune_base::task::join_all;
 use tribune_cluster::{Cluster as _, ClusterError, Write, WriteNote};

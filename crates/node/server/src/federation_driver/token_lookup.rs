@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 use tribune_cluster::{Cluster, ClusterError, Read};
 use tribune_federation::token_lookup::{self, Lookup};
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::acl::{AclKind, AclQuery};
 use tribune_state::replication::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::{Caller, Query, Source, query};

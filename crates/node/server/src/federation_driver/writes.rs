@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tribune_cluster::{ClusterError, Write};
 use tribune_federation::logins::{RemainingTokens, remaining_tokens};
 use tribune_federation::route::{Route, earlier_outcome, may_send_on, route};
-use tribune_replica::requests::check_datacenter;
+use tribune_replica::blocking_reads::check_datacenter;
 use tribune_state::acl::{AclCommand, AclKind, AclTables};
 use tribune_state::{Caller, Command, Origin, Outcome, Refusal};
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tribune_agent_core::server_requests::DIAL_LONGEST;
+use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_base::task::join_all;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, PendingResult, Read, Write};

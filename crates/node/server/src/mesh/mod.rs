@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tribune_agent_core::server_requests::DIAL_LONGEST;
+use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};

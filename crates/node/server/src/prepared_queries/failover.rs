@@ -16,7 +16,7 @@ use tribune_state::prepared_query::execute::{
 };
 
 use super::candidate::{Candidate, Purpose, candidate};
-use crate::datacenter_admin::LocalServer;
+use crate::datacenter_links::LocalServer;
 
 /// If a datacenter has not answered after this time, a failover also asks the next datacenter. This
 /// is longer than a round trip between any two continents.

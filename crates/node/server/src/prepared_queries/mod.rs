@@ -22,7 +22,7 @@ use tribune_state::{Caller, NodeName, Source, query};
 
 use self::candidate::{Purpose, candidate};
 use self::failover::fail_over;
-use crate::datacenter_admin::LocalServer;
+use crate::datacenter_links::LocalServer;
 
 /// Runs a prepared query for an HTTP request, a DNS lookup, a watch or a mesh proxy. `call` must be
 /// one of the `ServerCall::Execute*` variants.

@@ -19,11 +19,11 @@ use tribune_base::background;
 use tribune_base::clock::{Clock, wall_ms};
 use tribune_base::task::{boxed, spawn_thread};
 use tribune_cluster::ClusterError;
+use tribune_replica::blocking_reads::{Priority, ServerAccess as _};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::requests::{Priority, ServerAccess as _};
 use tribune_replica::{
     ConfirmedRead, Effect, HandOver, INPUTS_PER_STEP_MAX, Input, MemberNames, Notice, Proposal,
-    Replica, RequestId, SignalOutcome, SnapshotOrder, StateUpdate, boot, requests,
+    Replica, RequestId, SignalOutcome, SnapshotOrder, StateUpdate, blocking_reads, boot,
 };
 use tribune_state::cluster_settings::Mode;
 use tribune_state::{Event, Outcome, View};
@@ -232,7 +232,7 @@ impl<D: Disk + Clone + 'static> Driver<D> {
                 let shared = self.shared.clone();
                 let bytes = query.request.query.len();
                 self.connections
-                    .answer_query(bytes, move || requests::answer_query(&*shared, query));
+                    .answer_query(bytes, move || blocking_reads::answer_query(&*shared, query));
             }
             Effect::Signalled { request, result } => {
                 respond(&mut self.requests.signals, request, result);
@@ -256,7 +256,7 @@ impl<D: Disk + Clone + 'static> Driver<D> {
                         "another server is now the leader, or there is none"
                     );
                 }
-                requests::role_changed(&*self.shared, &before, |waker, woken| {
+                blocking_reads::role_changed(&*self.shared, &before, |waker, woken| {
                     // Sending fails only if the client has disconnected, which needs no handling.
                     let _ = waker.send(woken);
                 });
@@ -287,7 +287,7 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         let is_withdrawn = |view: &View| view.mode() == Some(Mode::Withdrawn);
         let has_just_withdrawn = is_withdrawn(&published.view) && !is_withdrawn(&previous);
 
-        let should_notify = requests::publish(&*self.shared, published);
+        let should_notify = blocking_reads::publish(&*self.shared, published);
         if should_notify {
             let _ = self.notifier.send(());
         }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use tribune_agent_core::server_requests::{ConnectionId, RequestKind, SentRequest};
+use tribune_agent_core::server_failover::{ConnectionId, RequestKind, SentRequest};
 use tribune_federation::FederationStatus;
 use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::acl::Denial;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tribune_agent_core::server_requests::{ConnectionId, SentRequest, ServerRequests};
+use tribune_agent_core::server_failover::{ConnectionId, SentRequest, ServerRequests};
 use tribune_replica::RequestId;
 use tribune_sorted::{SortedMap, SortedSet};
 

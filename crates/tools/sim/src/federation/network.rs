@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use tribune_agent_core::server_requests::{
+use tribune_agent_core::server_failover::{
     AnsweredRequest, ConnectionId, Failure, ServerEffect, Ticket,
 };
 use tribune_replica::RequestId;

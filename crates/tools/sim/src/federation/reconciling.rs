@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tribune_agent_core::server_requests::DIAL_LONGEST;
+use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_federation::{
     NoStatus, OwnershipReconciler, Peer, ReconcileStep, ServerContext, promotion,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_agent_core::server_requests::DIAL_LONGEST;
+use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::AclKind;
 use tribune_state::replication::{Claim, CopyScope, RowFamily, RowId};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_replica::requests::answer_cache::CountedAnswer;
-use tribune_replica::requests::local::LocalServer;
-use tribune_replica::requests::{self, Read, ReadRequest, ReadStep, ServerAccess as _, Wait};
-use tribune_replica::{RequestId, Role, StateUpdate};
+use tribune_replica::blocking_reads::answer_cache::CountedAnswer;
+use tribune_replica::blocking_reads::local::LocalServer;
+use tribune_replica::blocking_reads::{Read, ReadRequest, ReadStep, ServerAccess as _, Wait};
+use tribune_replica::{RequestId, Role, StateUpdate, blocking_reads};
 use tribune_sorted::SortedMap;
 use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Seal};
 use tribune_state::{Body, Caller, Entry, Index, LogIndex, Query, Store};
@@ -94,7 +94,7 @@ impl Server {
             .iter()
             .flat_map(|entry| self.store.apply(entry).events)
             .collect();
-        requests::publish(
+        blocking_reads::publish(
             &self.access,
             StateUpdate {
                 view: self.store.view(),
@@ -103,7 +103,7 @@ impl Server {
         );
         let paused = std::mem::take(&mut self.paused);
         let mut woken = Vec::new();
-        requests::announce(&self.access, |waker, wakeup| woken.push((waker, wakeup)));
+        blocking_reads::announce(&self.access, |waker, wakeup| woken.push((waker, wakeup)));
         for (RequestId(number), wakeup) in woken {
             if let Some(stream) = self.streams.get_mut(&number) {
                 let step = stream.request.woken(&self.access, Some(wakeup));

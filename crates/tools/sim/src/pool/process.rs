@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use tribune_replica::blocking_reads::local::LEADER_WAIT;
 use tribune_replica::cluster_identity::Replacement;
-use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_replica::{
     Effect, Fatal, Hello, Input, Proposal, Replica, ReplicaConfig, RequestId, Role, ServerMessage,
     boot,

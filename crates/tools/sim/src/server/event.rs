@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use tribune_agent_core::server_requests::ConnectionId;
+use tribune_agent_core::server_failover::ConnectionId;
 use tribune_gossip::ExchangeId;
 use tribune_replica::RequestId;
 

@@ -10,7 +10,7 @@ use tribune_cluster::Consistency;
 use tribune_consul_wire::msgpack::CodecError;
 use tribune_consul_wire::reply::list_field;
 use tribune_consul_wire::{Reply, RpcError};
-use tribune_http_api::audit_notes::AuditNotes;
+use tribune_http_api::audit_lines::notes::AuditNotes;
 use tribune_http_api::convert;
 use tribune_http_api::meta::Meta;
 use tribune_operations::session::{begin, extend, parse_id};

@@ -18,7 +18,7 @@ use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Read};
 use tribune_consul_wire::msgpack::{self, CodecError, RawBytes};
 use tribune_consul_wire::{Reply, RpcError};
-use tribune_http_api::audit_notes::AuditNotes;
+use tribune_http_api::audit_lines::notes::AuditNotes;
 use tribune_http_api::meta::Meta;
 use tribune_http_server::memory::Transfer;
 use tribune_operations::txn::{

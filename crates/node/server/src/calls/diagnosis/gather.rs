@@ -23,10 +23,10 @@ use tribune_replica::agents::{
     CERTIFICATE_END, CLOCK_OFFSET, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT,
     UNCERTIFIED_AGENT, server_address,
 };
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_replica::cluster_identity::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{ConsulQuorum, PoolCensus, awaits_data, is_consul};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::requests::ServerAccess as _;
 use tribune_state::mesh_traffic::PairSelection;
 use tribune_state::{Caller, View};
 

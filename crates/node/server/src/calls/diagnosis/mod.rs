@@ -22,7 +22,7 @@ use tribune_cluster::ClusterError;
 use tribune_diagnosis::report::{Diagnosis, ProblemKind, Severity};
 use tribune_diagnosis::{Audience, Terms, Viewer, diagnose};
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::Permissions;
 
 use self::state::{Basis, DiagnosisState, Memory, Round, lock};

@@ -1,9 +1,9 @@
 //! The messages between client agents and servers.
 
 use bytes::Bytes;
-use tribune_agent_core::server_requests::SentRequest;
+use tribune_agent_core::server_failover::SentRequest;
 use tribune_replica::RequestId;
-use tribune_replica::requests::{Consistency, Wait};
+use tribune_replica::blocking_reads::{Consistency, Wait};
 use tribune_state::codec::{decode_query, encode_query};
 use tribune_state::{Caller, Index};
 

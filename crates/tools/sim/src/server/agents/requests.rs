@@ -7,12 +7,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tribune_agent_core::server_requests::{
+use tribune_agent_core::server_failover::{
     ConnectionId, Failure, RequestKind, SentRequest, ServerEffect, ServerRequests,
 };
 use tribune_replica::RequestId;
+use tribune_replica::blocking_reads::wait_time;
 use tribune_replica::cluster_identity::OwnCluster;
-use tribune_replica::requests::wait_time;
 use tribune_state::stamp::Origin;
 
 use super::message::{AgentRequest, ServerAnswer, Work};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tribune_agent_core::server_requests::{ConnectionId, ServerRequests, Ticket};
+use tribune_agent_core::server_failover::{ConnectionId, ServerRequests, Ticket};
 use tribune_replica::RequestId;
+use tribune_replica::blocking_reads::local::LEADER_WAIT;
 use tribune_replica::cluster_identity::OwnCluster;
-use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_sorted::SortedMap;
 
 use crate::server::machine::Host;

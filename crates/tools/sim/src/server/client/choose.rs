@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tribune_replica::requests::{Consistency, Wait};
+use tribune_replica::blocking_reads::{Consistency, Wait};
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery};
 use tribune_state::txn::{KvOp, MissingKv, TxnCommand, TxnOp};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_replica::RequestId;
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::backup::BackupCommand;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use tribune_state::session::SessionCommand;

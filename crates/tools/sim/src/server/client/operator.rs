@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::cluster_settings::{Mode, SystemCommand};
 use tribune_state::level::LEVEL_BACKUP;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_agent_core::server_requests::ConnectionId;
-use tribune_replica::requests::{Consistency, Wait};
+use tribune_agent_core::server_failover::ConnectionId;
+use tribune_replica::blocking_reads::{Consistency, Wait};
 use tribune_state::stamp::Origin;
 use tribune_state::{Answer, Command, Index, Outcome, Query, SessionId};
 

@@ -1,7 +1,7 @@
 //! Every third world denies by default, and its clients have a management token. No request may
 //! lose it on its way: from a follower to the leader, to the next leader, or while it waits.
 
-use tribune_replica::requests::{ClusterError, Write};
+use tribune_replica::blocking_reads::{ClusterError, Write};
 use tribune_state::acl::{AclSettings, Resolver};
 use tribune_state::{Caller, Source};
 

@@ -2,7 +2,7 @@
 //! are far below the server's limits, because worlds are small. Something that grows without a
 //! limit exceeds them within minutes.
 
-use tribune_replica::requests::local::LocalServer;
+use tribune_replica::blocking_reads::local::LocalServer;
 use tribune_replica::{ENTRY_BYTES_MAX, Effect, RequestId, UNSYNCED_BYTES_MAX};
 use tribune_state::Outcome;
 use tribune_storage::RecoveredLog;

@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use tribune_replica::requests::{ClusterError, Consistency, ServerAccess as _};
+use tribune_replica::blocking_reads::{ClusterError, Consistency, ServerAccess as _};
 use tribune_replica::{RequestId, SignalOutcome};
 use tribune_state::kv::{KvBody, KvCommand};
 use tribune_state::{Answer, Body, Command, Outcome, Query, Refusal, SessionId};

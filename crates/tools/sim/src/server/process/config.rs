@@ -1,6 +1,6 @@
 //! The identity of a server, and the configuration of its replica, which is that of production.
 
-use tribune_replica::requests::local::LEADER_WAIT;
+use tribune_replica::blocking_reads::local::LEADER_WAIT;
 use tribune_replica::{Hello, ReplicaConfig};
 use tribune_state::catalog::{NodeRow, Register};
 use tribune_state::cluster_settings::ServerRow;

@@ -17,7 +17,7 @@ mod snapshot;
 pub mod start;
 pub mod state;
 
-use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::blocking_reads::ServerAccess as _;
 
 use crate::server::agents::serving;
 use crate::server::event::ServerEvent;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_replica::{StateUpdate, requests as core};
+use tribune_replica::{StateUpdate, blocking_reads as core};
 use tribune_state::Event;
 
 use super::requests;

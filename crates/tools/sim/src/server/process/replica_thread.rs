@@ -109,7 +109,7 @@ fn carry_out(world: &mut World, server: usize, effect: Effect) -> RuleResult {
         }
         Effect::AnswerQuery(query) => {
             if let Some(process) = &world.servers[server].process {
-                let answer = tribune_replica::requests::answer_query(&process.access, query);
+                let answer = tribune_replica::blocking_reads::answer_query(&process.access, query);
                 network::send(world, server, vec![answer])?;
             }
         }

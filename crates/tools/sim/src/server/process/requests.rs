@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tribune_replica::requests::answer_cache::CountedAnswer;
-use tribune_replica::requests::local::LocalServer;
-use tribune_replica::requests::{
+use tribune_replica::blocking_reads::answer_cache::CountedAnswer;
+use tribune_replica::blocking_reads::local::LocalServer;
+use tribune_replica::blocking_reads::{
     ClusterError, Consistency, Read, ReadRequest, ReadStep, ServerAccess as _, role_changed,
 };
 use tribune_replica::{ConfirmedRead, Input, Proposal, RequestId, Role, Signal};

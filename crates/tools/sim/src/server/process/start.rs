@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_replica::blocking_reads::local::LocalServer;
 use tribune_replica::boot::BootError;
-use tribune_replica::requests::local::LocalServer;
 use tribune_replica::{Replica, boot};
 use tribune_storage::crash_disk::CrashDisk;
 use tribune_storage::{OpenError, RecoveredLog, Wal, WalOptions};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use tribune_replica::requests::local::LocalServer;
-use tribune_replica::requests::{ReadRequest, ServerAccess as _};
+use tribune_replica::blocking_reads::local::LocalServer;
+use tribune_replica::blocking_reads::{ReadRequest, ServerAccess as _};
 use tribune_replica::{Input, Replica, RequestId, ServerMessage};
 use tribune_sorted::SortedMap;
 use tribune_storage::crash_disk::CrashDisk;

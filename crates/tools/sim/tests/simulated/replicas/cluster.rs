@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
-use tribune_replica::requests::ClusterError;
-use tribune_replica::requests::local::LocalServer;
+use tribune_replica::blocking_reads::ClusterError;
+use tribune_replica::blocking_reads::local::LocalServer;
 use tribune_replica::*;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvSet};
 use tribune_state::{Body, Caller, Command, Key, Outcome, Query, Source, codec};
@@ -476,7 +476,7 @@ impl Cluster {
             .expect("runs")
             .view()
             .clone();
-        let answer = requests::answer_query(&LocalServer::<RequestId>::new(view), query);
+        let answer = blocking_reads::answer_query(&LocalServer::<RequestId>::new(view), query);
         self.network
             .push((self.now + Duration::from_millis(1), answer));
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tribune_replica::requests::{ClusterError, Write, WriteNote};
+use tribune_replica::blocking_reads::{ClusterError, Write, WriteNote};
 use tribune_replica::{Input, Proposal, Signal, SignalOutcome};
 use tribune_state::acl::{AclCommand, AclSettings};
 use tribune_state::history::KeyOrPrefix;

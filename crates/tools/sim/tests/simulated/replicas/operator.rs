@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tribune_replica::requests::ClusterError;
+use tribune_replica::blocking_reads::ClusterError;
 use tribune_replica::{HandOver, Input, Proposal, RequestId, Signal, SignalOutcome};
 use tribune_state::cluster_settings::{LeaveReason, SystemCommand};
 use tribune_state::{Command, Outcome, Refusal, Source};

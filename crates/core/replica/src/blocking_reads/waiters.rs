@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_state::{Event, Index, LogIndex, Permissions, Query, Topic, View, watch};
 
 use crate::apply::EVENTS_MAX;
+use crate::blocking_reads::answer_cache::query_bytes;
 use crate::effect::StateUpdate;
-use crate::requests::answer_cache::query_bytes;
 
 /// The blocking queries that are waiting for a change. Identical queries with the same ACL token
 /// form a group. Groups are indexed by topic, which is the data that their answer depends on.

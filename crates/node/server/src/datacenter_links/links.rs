@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tribune_agent_core::server_requests::DIAL_LONGEST;
+use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest};
 use tribune_base::entropy::random_u64;
 use tribune_base::task::join_all;

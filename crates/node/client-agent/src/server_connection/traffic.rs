@@ -15,12 +15,12 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
-use tribune_agent_core::server_requests::{ConnectionId, RequestKind, SentRequest, ServerRequests};
+use tribune_agent_core::server_failover::{ConnectionId, RequestKind, SentRequest, ServerRequests};
 use tribune_base::clock::whole_ms;
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Contact, Status};
 use tribune_replica::NO_LEADER;
-use tribune_replica::requests::RateLimit;
+use tribune_replica::rate_limits::RateLimit;
 use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, Content, Reply};
 use tribune_rpc::{agent_message, frame};
 use tribune_sorted::SortedMap;
@@ -368,7 +368,7 @@ pub struct LastContact {
 mod tests {
     use std::collections::BTreeSet;
 
-    use tribune_agent_core::server_requests::ServerEffect;
+    use tribune_agent_core::server_failover::ServerEffect;
 
     use super::agent_message::UNSOLICITED;
     use super::*;

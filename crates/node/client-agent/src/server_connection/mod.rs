@@ -27,7 +27,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::cache::CacheContext;
-use tribune_agent_core::server_requests::{
+use tribune_agent_core::server_failover::{
     ConnectionId, Failure, RequestKind, ServerEffect, ServerRequests, Ticket,
 };
 use tribune_agent_core::streamed_views::Confirmation;
@@ -38,7 +38,7 @@ use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Consistency, Contact, PendingResult};
 use tribune_metrics::{Counter, Registry};
 use tribune_replica::NO_LEADER;
-use tribune_replica::requests::Priority;
+use tribune_replica::blocking_reads::Priority;
 use tribune_rpc::agent_message::{AgentRead, AgentWork, Reply};
 use tribune_rpc::{OpenConnection, Stream, agent_message, frame};
 use tribune_state::acl::TokenRules;

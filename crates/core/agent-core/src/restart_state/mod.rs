@@ -8,8 +8,11 @@
 //!
 //! Invariant: each prefix of the file that ends with a whole line is an earlier state of the agent.
 
+pub(crate) mod downtime;
 mod first_agents;
 pub mod import;
+pub(crate) mod registration_file;
+pub(crate) mod restore;
 
 use std::time::Duration;
 
@@ -23,7 +26,7 @@ use crate::check::PersistedCheck;
 use crate::check::history::Inheritance;
 use crate::effect::Effect;
 use crate::error::RequestError;
-use crate::registration_file::{REGISTRATIONS_FILE, Save};
+use crate::restart_state::registration_file::{REGISTRATIONS_FILE, Save};
 use crate::service::PersistedService;
 use crate::state::State;
 use crate::timers::timer_queue::Timer;

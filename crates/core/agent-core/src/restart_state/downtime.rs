@@ -11,7 +11,7 @@ use tribune_api::messages::SERVICE_DRAIN_CHECK;
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::CheckId;
 
-use crate::registration_journal::{PersistedState, SavedRegistrations};
+use crate::restart_state::{PersistedState, SavedRegistrations};
 
 /// How long an agent was not running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

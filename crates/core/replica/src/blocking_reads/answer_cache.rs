@@ -20,7 +20,7 @@ use tribune_state::feed::Row;
 use tribune_state::kv::{KvBody, KvQuery, KvRow};
 use tribune_state::{Answer, Body, Index, Key, Permissions, Query, View};
 
-use crate::requests::ServerAccess;
+use crate::blocking_reads::ServerAccess;
 
 /// The maximum size of the cache in bytes, including the queries and all encoded forms of the
 /// answers.

@@ -14,7 +14,7 @@ use crate::check::{PersistedCheck, inherit};
 use crate::effect::{Effect, Note};
 use crate::input::Declarations;
 use crate::register::{self, Origin, ReadyCheck};
-use crate::registration_journal::{Line, RestoreError, SavedRegistrations};
+use crate::restart_state::{Line, RestoreError, SavedRegistrations};
 use crate::service::{PersistedService, Service};
 use crate::state::State;
 use crate::{declare, maintenance};

@@ -7,6 +7,9 @@
 //! client spelled them. A line never contains a body or a secret. A request gets its line even if
 //! the client disconnects.
 
+pub mod notes;
+pub mod sessions;
+
 use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,7 +24,7 @@ use tribune_base::clock::wall_ms;
 use tribune_http_server::mux::clean;
 use tribune_state::Caller;
 
-use crate::audit_notes::{AuditNotes, DENIED, cut};
+use crate::audit_lines::notes::{AuditNotes, DENIED, cut};
 use crate::route::Route;
 use crate::{Api, Call, HttpError, access};
 

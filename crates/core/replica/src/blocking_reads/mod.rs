@@ -11,7 +11,6 @@
 pub mod answer_cache;
 #[cfg(any(test, feature = "local-server"))]
 pub mod local;
-mod rate;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -26,7 +25,6 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::{Answer, Caller, Event, Permissions, Query, View};
 
 use self::answer_cache::{AnswerCache, CountedAnswer};
-pub use self::rate::{LimitMode, RateLimit, RateVerdict, RequestLimits, RequestSender};
 pub use self::read::{ReadRequest, ReadStep, current_view, wait_time};
 use self::waiters::Waiters;
 use crate::effect::{RemoteQuery, Role, StateUpdate};

@@ -16,8 +16,8 @@ use tribune_state::session::{EndCause, SessionDeletion, SessionQuery};
 use tribune_state::{Caller, Index, Source, query};
 
 use crate::Api;
-use crate::audit_notes::AuditNotes;
-use crate::dispatch::audit::AuditLine;
+use crate::audit_lines::AuditLine;
+use crate::audit_lines::notes::AuditNotes;
 
 /// When a request ends a session, the KV keys that the session has locked may be deleted. This is
 /// the timeout for looking up those keys for the audit log. It is short because requests such as
