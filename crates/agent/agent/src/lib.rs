@@ -1,5 +1,6 @@
 //! Starts, reloads and stops an agent. It connects the crates that do the work, and runs the
-//! watches, `sync` blocks and load balancers, which are clients of its API.
+//! watches, `sync` blocks and load balancers, which are clients of its API. It also registers the
+//! services of the configuration, and serves xDS over gRPC.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

@@ -67,7 +67,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
 }
 
 /// Decodes the service or check definitions under both the singular and the plural key. Only values
-/// of the wrong type are reported here; `rules` reports the definitions that the agent would
+/// of the wrong type are reported here; `validation` reports the definitions that the agent would
 /// refuse.
 fn definitions<T>(
     settings: &Settings,

@@ -62,8 +62,9 @@ const REMOVED_KEYS: [(&str, &str); 2] = [
     ("proxy_destination", "proxy.destination_service_name"),
 ];
 
-/// Converts values from a configuration file to the types that `schema` describes, and records each
-/// mistake in `complaints`. The `path` of a value, such as `service.check`, is used in messages.
+/// Converts values from a configuration file to the types that `type_check` describes, and records
+/// each mistake in `complaints`. The `path` of a value, such as `service.check`, is used in
+/// messages.
 struct Reader<'r> {
     schema: &'static Schema,
     complaints: &'r mut ErrorCollector,

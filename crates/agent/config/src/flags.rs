@@ -1,8 +1,8 @@
 //! Parses the flags of the `agent` command.
 //!
 //! Most flags set one configuration key, and are defined by that key's row in the module
-//! `known_keys`. The rest are in `OTHER_FLAGS`: five select the sources of the configuration, and
-//! `-accept-missing` applies to a single start.
+//! `keys_and_defaults`. The rest are in `OTHER_FLAGS`: five select the sources of the
+//! configuration, and `-accept-missing` applies to a single start.
 
 use std::path::Path;
 

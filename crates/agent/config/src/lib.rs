@@ -1,9 +1,10 @@
-//! The agent's configuration: reads arguments and files into a [`RuntimeConfig`].
+//! The agent's configuration: reads arguments and files into a [`RuntimeConfig`]. The crate also
+//! parses ACL policies (`acl_policy_parser`), which are written in HCL or JSON too.
 //!
-//! To add a key, add a row to a file in `known_keys/`, such as `session_ttl_min "session_ttl_min"
-//! Duration "10s" : "shortest TTL of a session";`, and read `config.limits.session_ttl_min` where
-//! you need the value. [`known_keys`] explains the parts of a row.
-//! If the value depends on others, or has a rule of its own, add lines to `rules` too.
+//! To add a key, add a row to a file in `keys_and_defaults/`, which explains the parts of a row. An
+//! example is `session_ttl_min "session_ttl_min" Duration "10s" : "shortest TTL of a session";`.
+//! Then read `config.limits.session_ttl_min` where you need the value. If the value depends on
+//! others, or has a rule of its own, add lines to `validation` too.
 //!
 //! Later sources override earlier ones: defaults, `-dev` defaults, flags that hold lists, files in
 //! the order of the command line, other flags, `-hcl` fragments.

@@ -1,5 +1,6 @@
 //! The configuration as the agent uses it: typed, merged, and with all defaults. Plain values come
-//! straight from the module `known_keys`. The modules `rules` and `network` compute the others.
+//! straight from the module `keys_and_defaults`. The modules `validation` and `listen_addresses`
+//! compute the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

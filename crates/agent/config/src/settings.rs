@@ -1,7 +1,7 @@
 //! The agent's configuration values by key, and how values from several sources merge: lists
 //! append, maps merge by name, and any other value replaces the earlier one. This module reads no
-//! files. Each key is described by a `Row` of the `known_keys` module, which gives its type and
-//! default.
+//! files. Each key is described by a `Row` of the `keys_and_defaults` module, which gives its type
+//! and default.
 //!
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 

@@ -1,5 +1,6 @@
 //! The generic tree that JSON and HCL are both parsed into, with a position on every node. This
-//! file knows nothing of configuration keys and their types, which the module `known_keys` defines.
+//! file knows nothing of configuration keys and their types, which the module `keys_and_defaults`
+//! defines.
 //! Invariant: the same document in JSON and in HCL gives the same tree, except for the positions.
 
 use std::fmt;

@@ -2,7 +2,7 @@
 //!
 //! `respond` computes the answer to one packet and does no I/O. The module `serve` owns the
 //! sockets. Questions about other domains go to the *recursors*, the DNS servers that are
-//! configured for them (see the module `forward`). The agent refuses such questions if it has no
+//! configured for them (see the module `recursors`). The agent refuses such questions if it has no
 //! recursors.
 //!
 //! Source: Consul 2.1 documentation, "DNS usage overview"; recordings dns/*.

@@ -1,5 +1,6 @@
 //! What all routes of the HTTP API share: the request, its options, errors, caches, and the rules
-//! that `dispatch` applies before and after a handler. `http-endpoints` has the routes themselves.
+//! that `dispatch` applies before and after a handler. The audit lines of requests and the latest
+//! user events are here too. `http-endpoints` has the routes themselves.
 //!
 //! Invariant: every request to a /v1 route passes `dispatch`.
 

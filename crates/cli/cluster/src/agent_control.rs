@@ -23,6 +23,8 @@ A member that is still running is not removed.
     ..Command::FOR_AGENT
 };
 
+/// Runs `force-leave`, which marks a node as having left the gossip pool.
+///
 /// Source: Consul 2.1 documentation, "Commands".
 fn force_leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [node] = flags.words.as_slice() else {
@@ -82,6 +84,8 @@ Makes the agent join the pool that the agents at these addresses belong to.
     ..Command::FOR_AGENT
 };
 
+/// Runs `join`, which tells the agent to join the agents at the given addresses.
+///
 /// Source: Consul 2.1 documentation, "Commands".
 fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.words.is_empty() {

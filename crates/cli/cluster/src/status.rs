@@ -33,6 +33,8 @@ or if the agent gives no answer.
     ..Command::FOR_SERVERS
 };
 
+/// The exit code that reports a warning to a monitoring system.
+///
 /// Source: Monitoring Plugins Development Guidelines, "Plugin Return Codes".
 const EXIT_WARNING: u8 = 1;
 const EXIT_CRITICAL: u8 = 2;

@@ -45,6 +45,8 @@ standard input (-). Without data the value is empty.
     ..Command::FOR_SERVERS
 };
 
+/// Runs `kv put`, which writes a value to a key.
+///
 /// Source: Consul's responses, as recorded in transcripts/cli/kv.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (key, data) = key_and_data(flags)?;

@@ -4,7 +4,7 @@
 //!
 //! [`AgentCore::step`] takes an input and the time, and returns effects. It has no clock, socket,
 //! file or thread; the same inputs give the same effects. `anti_entropy` writes the registrations
-//! to the catalog, `journal` saves them in a file, and the reply to a request waits for both.
+//! to the catalog, `restart_state` saves them in a file, and a request's reply waits for both.
 //! Invariants: the node's rows in the catalog converge to its registrations; rows of other nodes
 //! never change; a probe result for an earlier registration is dropped.
 

@@ -92,8 +92,12 @@ pub const CHECK_UPDATE_INTERVAL: Duration = Duration::from_secs(5 * 60);
 ///
 /// Source: Consul 2.1 documentation, "Anti-entropy".
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(60);
+/// The default range of ports for sidecars that are registered without a port.
+///
 /// Source: Consul 2.1 documentation, "Services configuration reference".
 pub const SIDECAR_PORTS: RangeInclusive<u16> = 21_000..=21_255;
+/// The default range of ports on which proxies expose health checks.
+///
 /// Source: Consul 2.1 documentation, `expose_min_port` and `expose_max_port`.
 pub const EXPOSE_PORTS: RangeInclusive<u16> = 21_500..=21_755;
 

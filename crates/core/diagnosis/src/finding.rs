@@ -157,6 +157,8 @@ fn cut(text: &str, bytes_max: usize) -> String {
     }
 }
 
+/// Returns a hash of `text` that is the same on every machine and in every run.
+///
 /// Source: the 64-bit FNV-1a hash.
 fn fnv_hash(text: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);

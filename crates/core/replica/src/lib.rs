@@ -3,7 +3,7 @@
 //! to its own copy of the state. A driver does the IO, so that a simulator can run the same code.
 //!
 //! [`Replica::step`] takes inputs and the time since the node started, and returns the effects to
-//! carry out, in order. [`requests`] answers reads and blocking queries outside of that step.
+//! carry out, in order. `blocking_reads` answers reads and blocking queries outside that step.
 //! Invariant: a batch is published before any of its writes is answered.
 //!
 //! Most steps have nothing to do, and their cost dominates idle servers and the simulator. That is

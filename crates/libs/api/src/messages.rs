@@ -35,6 +35,8 @@ pub const NAMESPACES_ENTERPRISE: &str =
     "Invalid query parameter: \"ns\" - Namespaces are a Consul Enterprise feature";
 pub const PARTITIONS_ENTERPRISE: &str =
     "Invalid query parameter: \"partition\" - Partitions are a Consul Enterprise feature";
+/// The error for a request that names an admin partition, which only Consul Enterprise has.
+///
 /// Source: Consul's responses, as recorded in transcripts/peering/basic.txt.
 pub const PARTITIONS_OTHER_EDITION: &str = "Partitions are a Consul Enterprise feature";
 pub const NAMESPACES_OTHER_EDITION: &str = "Namespaces are a Consul Enterprise feature";
@@ -257,6 +259,8 @@ pub const SERVICE_DRAIN_CHECK: &str = "_service_drain:";
 pub const NODE_MAINTENANCE_NAME: &str = "Node Maintenance Mode";
 pub const SERVICE_MAINTENANCE_NAME: &str = "Service Maintenance Mode";
 
+/// The error for an update of a TTL check with an unknown status.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/check.txt.
 pub fn invalid_check_status(status: &str) -> String {
     format!("Invalid check status: '{status}'")
@@ -270,21 +274,29 @@ pub fn invalid_check(why: &str) -> String {
     format!("Invalid check: {why}")
 }
 
+/// The error for an invalid service definition. It lists all `mistakes`.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn validation_failed(mistakes: &[String]) -> String {
     format!("Validation failed: {}", errors(mistakes))
 }
 
+/// The error for a service with invalid metadata. `complaint` says what is wrong with it.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn invalid_service_meta(complaint: &str) -> String {
     format!("Invalid Service Meta: {complaint}")
 }
 
+/// The error for a gateway that is registered without a port.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn gateway_needs_port(kind: &str) -> String {
     format!("Port must be non-zero for a {kind}")
 }
 
+/// The error for a service that gives two of its ports the same name.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn port_name_not_unique(name: &str) -> String {
     format!("Ports.Name \"{name}\" has to be unique")
@@ -317,6 +329,8 @@ pub fn service_check_name(service: &str) -> String {
     format!("Service '{service}' check")
 }
 
+/// The name of a sidecar's default alias check, which mirrors the health of the service `id`.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/registration.txt.
 pub fn sidecar_check_alias(id: &str) -> String {
     format!("Connect Sidecar Aliasing {id}")
@@ -341,6 +355,8 @@ pub fn ttl_expired(last_output: &str) -> String {
     format!("{TTL_EXPIRED} (last output before timeout follows): {last_output}")
 }
 
+/// The output of an alias check when the service that it mirrors is not on the node.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/runs.txt, agent/alias.txt.
 pub fn alias_service_unknown(id: &str, node: &str) -> String {
     format!("Service {id} could not be found on node {node}")
@@ -370,6 +386,8 @@ pub fn unknown_service_id(id: &str) -> String {
     )
 }
 
+/// The error for a request about a service that is not registered with the agent.
+///
 /// Source: Consul's responses, as recorded in transcripts/agent/service.txt.
 pub fn unknown_local_service(id: &str) -> String {
     format!("unknown service ID: {id}")
@@ -404,6 +422,8 @@ pub fn session_not_found(id: &str) -> String {
     format!("Session id '{id}' not found")
 }
 
+/// The error for a KV write whose value exceeds the size limit.
+///
 /// Source: Consul's responses, as recorded in transcripts/kv/limits.txt.
 pub fn kv_value_too_large(bytes: usize, bytes_max: usize) -> String {
     format!(
@@ -446,6 +466,8 @@ pub fn txn_too_many_ops(ops: usize, ops_max: usize) -> String {
     format!("Transaction contains too many operations ({ops} > {ops_max})")
 }
 
+/// The error for a user event whose payload exceeds the size limit.
+///
 /// Source: Consul's responses, as recorded in transcripts/event/more.txt.
 pub fn event_too_large(bytes: usize, bytes_max: usize) -> String {
     format!(
@@ -485,6 +507,8 @@ pub fn invalid_cache_control(directive: &str, value: &str) -> String {
     format!("Invalid Cache-Control {directive}: {value:?} is not a number of seconds")
 }
 
+/// The error for a request for the topology of a kind of service that has none.
+///
 /// Source: Consul's responses, as recorded in transcripts/internal/ui.txt.
 pub fn unsupported_service_kind(kind: &str) -> String {
     format!("Unsupported service kind {kind:?}")

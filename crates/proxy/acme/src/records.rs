@@ -3,7 +3,8 @@
 //!
 //! Every balancer watches `state/`, which is small and contains no secrets. A key in `private/` is
 //! read only when it is needed. Balancers of different versions share these keys, so fields may be
-//! added but never removed or renamed. The same applies to the records that `schedule` defines.
+//! added but never removed or renamed. The same applies to the records that `renewal_schedule`
+//! defines.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -230,7 +230,7 @@ impl Row {
     }
 }
 
-/// Builds a slice of `Row`s from the row syntax that the `known_keys` module documents.
+/// Builds a slice of `Row`s from the row syntax that the `keys_and_defaults` module documents.
 macro_rules! keys {
     ($(
         $($field:ident)? $key:literal $kind:ident $default:literal

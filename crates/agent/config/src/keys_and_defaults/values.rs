@@ -1,5 +1,5 @@
 //! The types of the configuration's fields, and how each is read from a setting.
-//! Invariant: reading cannot fail, since `schema` refuses values of a wrong type.
+//! Invariant: reading cannot fail, since `type_check` refuses values of a wrong type.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! Checks a parsed configuration file against the table of known settings: each key must be known,
 //! and each value must have the right type. Valid values are stored as JSON in `Settings`. The
-//! `rules` module later checks whether the values make sense.
+//! `validation` module later checks whether the values make sense.
 //!
 //! A path names a key with its enclosing blocks, such as `ports.http`. The `Reader` walks the file,
 //! and the `ErrorCollector` converts values and records the mistakes ("complaints").

@@ -1,6 +1,6 @@
 //! The rules of a valid configuration, key by key. Rules about servers are in `cluster`, rules
-//! about listeners in `network`. All rules run, so that one run reports all mistakes. The messages
-//! match Consul's wherever we have a recording.
+//! about listeners in `listen_addresses`. All rules run, so that one run reports all mistakes. The
+//! messages match Consul's wherever we have a recording.
 //!
 //! Mistakes are collected in `Findings`: `value` adds an error for a value that is invalid by
 //! itself, `rule` one for what a rule forbids, and `warn` a warning. The functions named

@@ -1,7 +1,9 @@
 //! The audit line of a request: who sent it, from where, what it wanted, and the verdict.
 //!
 //! An `AuditedRequest` is created before the handler runs, and writes the line when it is dropped.
-//! The caller is identified by the *accessor*, which is the public id of its token.
+//! The caller is identified by the *accessor*, which is the public id of its token. `notes` holds
+//! what a handler adds to the line, and `sessions` records the keys that are deleted with a
+//! session.
 //!
 //! Invariants: a line records the route and the path as the handler understands them, however the
 //! client spelled them. A line never contains a body or a secret. A request gets its line even if

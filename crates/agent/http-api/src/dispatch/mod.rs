@@ -2,7 +2,7 @@
 //!
 //! A request passes through these functions in order:
 //! 1. `answer` finds the route, and at the end hides tokens in errors and compresses the reply.
-//! 2. `answer_audited` writes the audit log, if that is on.
+//! 2. `answer_audited` writes the audit log with `audit_lines`, if that log is on.
 //! 3. `answer_route` records the metrics.
 //! 4. `start` runs the checks that need no token, and chooses the datacenter.
 //! 5. `run` calls the route's handler, through access control if that is on.

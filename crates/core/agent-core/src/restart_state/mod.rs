@@ -1,11 +1,12 @@
-//! The journal lets registrations and check states survive a restart. Saving all of them after each
-//! change would be slow, so each change appends a JSON line, and a start replays the lines. Once
-//! the file has grown, the current state replaces it. `registration_file.rs` writes the bytes.
+//! What an agent saves so that its registrations and check states survive a restart. Each change
+//! appends a JSON line to the *journal*. Once that file has grown, the current state replaces it.
+//! `registration_file` reads and writes the bytes, `restore` brings the registrations back at a
+//! start, and `downtime` decides whether saved check results are still valid. `import` and
+//! `first_agents` read what Consul and the earliest versions of Tribune saved.
 //!
-//! This module does no I/O. It requests one write at a time with `Effect::Persist`, and learns the
-//! result in `on_persisted`. A change is on disk once the counter `saved` reaches the value that
-//! the counter `put` had when the change was queued.
-//!
+//! The journal requests one write at a time with `Effect::Persist`, and learns the result in
+//! `on_persisted`. A change is on disk once the counter `saved` reaches the value that the counter
+//! `put` had when the change was queued.
 //! Invariant: each prefix of the file that ends with a whole line is an earlier state of the agent.
 
 pub(crate) mod downtime;

@@ -1,5 +1,5 @@
 //! Reads and writes the file in which the agent saves its services and checks (its registrations).
-//! The agent reads the file at the start, and the `journal` module defines its contents.
+//! The agent reads the file at the start, and the parent module defines its contents.
 //!
 //! The power can fail during any write, so saved bytes are never overwritten: new lines are
 //! appended, or a complete new file replaces the old one by a rename.

@@ -1,5 +1,4 @@
-//! The part of a request that runs outside the replica: reads, blocking queries and the answer
-//! cache.
+//! Reads, blocking queries and the answer cache, all of which run outside the replica's step.
 //!
 //! The server or the simulator implements [`ServerAccess`] and carries out the steps that these
 //! functions return. They never block, and hold no lock while they compute an answer.

@@ -4,7 +4,7 @@
 //! One client must not be able to use up a limit for everyone. So each ACL token and each address
 //! gets an equal share, and a request within both of its shares may borrow from an empty bucket.
 //!
-//! [`Priority`](super::Priority) decides what an overloaded server refuses. The limits in this file
+//! `Priority` decides what an overloaded server refuses. The limits in this module
 //! apply regardless of load.
 
 use std::net::IpAddr;

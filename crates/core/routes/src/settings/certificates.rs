@@ -185,6 +185,8 @@ fn is_plain_segment(segment: &str) -> bool {
 }
 
 const KEY_PREFIX_DEFAULT: &str = "tribune/acme/";
+/// The default for `max_new_certificates`.
+///
 /// Source: Let's Encrypt's rate limits (2025), new certificates per registered domain.
 const NEW_CERTIFICATES_DEFAULT: u32 = 50;
 /// The upper limit for `max_new_certificates`. All host names that were new in the last week are

@@ -120,8 +120,8 @@ fn finish_restore(
                     index_max: INDEX_MAX,
                 });
             }
-            // Tell the replication between datacenters (`copies`) which kinds of data the restore
-            // has replaced, such as keys or ACL data.
+            // Tell the replication between datacenters (`replication`) which kinds of data the
+            // restore has replaced, such as keys or ACL data.
             let backup_copies = restored.copies.clone();
             let families = replace_tables(writer, restored, scope, highest_index.max(*saved_at));
             for family in families {

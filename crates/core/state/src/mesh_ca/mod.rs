@@ -1,4 +1,5 @@
-//! The certificate authority's roots, as replicated data. The private key is a [`Secret`].
+//! The replicated data of the mesh's certificate authority: its roots, its settings, cross-signed
+//! certificates and the ledger. The private key is a [`Secret`].
 //!
 //! A server generates each certificate outside the state machine; this module only stores it.
 

@@ -1,6 +1,6 @@
 //! Carries out each `ServerCall`: a request to a server that is not a plain read or write of the
 //! state, such as changing the gossip keys or rotating the CA's root. Also signs the certificates
-//! of client agents.
+//! of client agents. Calls that run a prepared query are passed on to `prepared_queries`.
 //!
 //! New machines can be set up with a shared token that may only add a node. Such a machine's agent
 //! chooses a secret, and its first certificate request turns that secret into the node's token. The

@@ -1,9 +1,9 @@
 //! Autopilot: the leader watches the health of the members, gives new ones their vote, and removes
-//! those that are gone. It also raises the level once every member supports a higher one.
+//! those that are gone. It also raises the level once every member supports a higher one. The
+//! submodule `members` handles the changes of the Raft members.
 //!
 //! The *level* is the newest data format that the cluster may write. A *learner* is a member that
-//! receives the log but does not vote yet. `Hello` is the message in which a server describes
-//! itself.
+//! receives the log but does not vote yet. A server describes itself in the message `Hello`.
 //!
 //! A member is *running* if any message came lately, *responsive* if it lately answered the leader,
 //! and *gone* if it has not answered for `REMOVE_AFTER`. The autopilot settings and the feature

@@ -348,6 +348,8 @@ impl Http2Body {
 
 /// Returns how much a request's pseudo-headers add to the size of its header list.
 fn pseudo_header_bytes(head: &Request<()>) -> usize {
+    /// What each field adds to the size of a header list, besides its name and value.
+    ///
     /// Source: RFC 9113, section 6.5.2.
     const FIELD_OVERHEAD_BYTES: usize = 32;
     let uri = head.uri();

@@ -141,6 +141,8 @@ mod system {
     const TCP_RXT_CONNDROPTIME: c_int = 0x80;
 }
 
+/// Asks Linux about the send queue of a TCP connection.
+///
 /// Source: Linux manual page tcp(7), `SIOCOUTQ`.
 #[cfg(not(target_os = "macos"))]
 mod system {

@@ -180,6 +180,8 @@ impl Site {
         start_nginx(&servers, listen, &self.origin, self.folder.path())
     }
 
+    /// Starts Traefik with one TLS route to the origin.
+    ///
     /// Source: Traefik 3.7 documentation, "File" provider and "Logs and Access Logs".
     fn traefik(&self) -> Result<Server> {
         let listen = free_address();
