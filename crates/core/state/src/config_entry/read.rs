@@ -65,9 +65,10 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(
             destinations,
         } => {
             require_all(Resource::Service, chains)?;
-            // The answer includes the intentions that say who may call the services in
-            // `destinations`. For this query, `service:read` on those services is enough to see
-            // their intentions, even if a policy denies `intentions` access.
+            // A proxy must enforce the intentions of its services even if its token has
+            // `intentions = "deny"`, and Consul's intention check needs only `service:read`. So
+            // that permission is enough here. A route that lists intentions must use
+            // `EntryQuery::Intentions` instead, or check `intention:read` itself.
             require_all(Resource::Service, destinations)
         }
         EntryQuery::Intentions { services, .. } => require_all(Resource::Intention, services),
