@@ -101,6 +101,10 @@ pub(super) async fn settle(
         // While we waited for replication to catch up, other rows may have come into conflict or
         // ceased to. So look up again which rows to resolve.
         (current, chosen) = choose(server, permissions, settlement)?;
+        // A conflict that has appeared in a skipped scope stays open, because nothing shows that
+        // this copy is up to date in that scope.
+        let awaited_scopes: Vec<_> = heads.iter().map(|heads| &heads.scope).collect();
+        chosen = rows_in_scopes(chosen, &awaited_scopes);
         for scope_heads in heads {
             if checks_heads && has_chosen_row(&scope_heads.scope, &chosen) {
                 check_heads(&current, &chosen, scope_heads)?;
@@ -177,6 +181,11 @@ fn choose(
     let current = CurrentContext::of(server);
     let chosen = settle::choose(current.context(), permissions, settlement)?;
     Ok((current, chosen))
+}
+
+fn rows_in_scopes(mut rows: BTreeSet<RowId>, scopes: &[&CopyScope]) -> BTreeSet<RowId> {
+    rows.retain(|id| scopes.iter().any(|scope| scope.has(id)));
+    rows
 }
 
 fn has_chosen_row(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
@@ -356,4 +365,22 @@ async fn settle_here(
         }
     }
     Err("the copies were changed at the same time: try again".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_state::acl::AclKind;
+    use tribune_state::config_entry::EntryKey;
+
+    use super::*;
+
+    #[test]
+    fn a_conflict_in_a_scope_that_was_not_awaited_stays_open() {
+        let entry = RowId::Entry(EntryKey::new("service-defaults", "web"));
+        let policy = RowId::acl(AclKind::Policy, "a");
+        let chosen = BTreeSet::from([entry.clone(), policy]);
+
+        let kept = rows_in_scopes(chosen, &[&CopyScope::Entries]);
+        assert_eq!(kept, BTreeSet::from([entry]));
+    }
 }
