@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use tokio::time::{Instant, sleep};
 use tribune_cluster::export::Export;
 use tribune_cluster::{Cluster as _, ClusterError, Read};
 use tribune_replica::blocking_reads::ServerAccess as _;
@@ -38,13 +39,8 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
         .await?
         .answer()
         .at;
-    let deadline = shared.now() + shared.leader_wait();
-    while shared.view().at() < required_position {
-        if shared.now() >= deadline {
-            return Err(ClusterError::AnswerTooLong);
-        }
-        tokio::time::sleep(CATCH_UP_INTERVAL).await;
-    }
+    let is_behind = || shared.view().at() < required_position;
+    catch_up(is_behind, shared.leader_wait()).await?;
 
     let view = server.view();
     // Decide whether the backup includes secrets, such as the CA's private keys.
@@ -66,6 +62,19 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     let permit = server.export_permits.clone().try_acquire_owned();
     let permit = permit.map_err(|_| ClusterError::Overloaded)?;
     Export::of(view, shared.role().term, has_secrets, permit).await
+}
+
+/// Waits until this server is no longer behind the leader, for at most `wait_max`. A timeout is
+/// reported as `NoLeader`, like that of a read, so that clients try again.
+async fn catch_up(is_behind: impl Fn() -> bool, wait_max: Duration) -> Result<(), ClusterError> {
+    let deadline = Instant::now() + wait_max;
+    while is_behind() {
+        if Instant::now() >= deadline {
+            return Err(ClusterError::NoLeader);
+        }
+        sleep(CATCH_UP_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// The backups that one client agent is downloading from this server. The agent fetches a backup in
@@ -136,5 +145,20 @@ impl AgentExports {
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<UnfinishedExport>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_stays_behind_fails_with_an_error_that_clients_retry() {
+        let wait_max = Duration::from_secs(7);
+        assert_eq!(catch_up(|| false, wait_max).await, Ok(()));
+        assert_eq!(
+            catch_up(|| true, wait_max).await,
+            Err(ClusterError::NoLeader)
+        );
     }
 }
