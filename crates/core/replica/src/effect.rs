@@ -185,6 +185,8 @@ pub struct Role {
     pub heard_at: Duration,
     /// True if this server leads.
     pub is_leader: bool,
+    /// True if this server is a candidate in the election of `term`, or has won that election.
+    pub is_candidate_or_elected: bool,
     /// True if this server is a member of the cluster.
     pub is_member: bool,
     /// True once the server has applied an entry of the current term, and has got at least as far

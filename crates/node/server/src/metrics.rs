@@ -52,9 +52,9 @@ pub(crate) struct RaftMetrics {
     pub saturation: Sample,
     /// The share of time, from 0 to 1, that was spent on applying entries.
     pub fsm_saturation: Sample,
-    /// Consul has the two metrics `raft.state.candidate` and `raft.state.leader`, so Tribune offers
-    /// both. It increments both of them whenever this server wins an election.
+    /// Counts the elections that this server has started. A failed pre-vote starts none.
     pub candidate: Counter,
+    /// Counts the elections that this server has won.
     pub leader: Counter,
     /// Counts how often this server has started to follow a new leader.
     pub follower: Counter,

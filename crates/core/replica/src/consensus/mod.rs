@@ -174,6 +174,11 @@ impl Consensus {
         self.node.raft.state == StateRole::Leader
     }
 
+    /// True while this server asks for votes. A pre-vote does not count.
+    pub fn is_candidate(&self) -> bool {
+        self.node.raft.state == StateRole::Candidate
+    }
+
     /// The id of the leader, or 0 if none is known.
     pub fn leader(&self) -> u64 {
         self.node.raft.leader_id

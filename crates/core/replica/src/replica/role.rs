@@ -49,6 +49,7 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         },
         heard_at: previous.heard_at,
         is_leader: previous.is_leader,
+        is_candidate_or_elected: consensus.is_candidate() || consensus.is_elected(),
         is_member: consensus.members().contains(replica.config.id),
         caught_up,
         term: consensus.term(),

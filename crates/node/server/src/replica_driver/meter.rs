@@ -123,17 +123,54 @@ impl Meter {
         }
     }
 
-    /// Counts an election that this server has won, or a new leader that it has started to follow.
+    /// Counts the elections that this server starts, those that it wins, and the new leaders that
+    /// it starts to follow.
     pub fn role(&self, before: &Role, after: &Role) {
+        let was_same_election = before.is_candidate_or_elected && before.term == after.term;
+        if after.is_candidate_or_elected && !was_same_election {
+            self.raft().candidate.incr();
+        }
         let was_same_leadership = before.is_leader && before.term == after.term;
         if after.is_leader && !was_same_leadership {
-            self.raft().candidate.incr();
             self.raft().leader.incr();
         }
         let follows = |role: &Role| !role.is_leader && role.leader != NO_LEADER;
         let followed_same_leader = follows(before) && before.leader == after.leader;
         if follows(after) && !followed_same_leader {
             self.raft().follower.incr();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_metrics::Registry;
+
+    use super::*;
+
+    #[test]
+    fn each_election_counts_once_whether_it_is_lost_or_won() {
+        let registry = Registry::new();
+        let meter = Meter::new(ServerMetrics::new(&registry), Duration::ZERO);
+        let candidate_in = |term| Role {
+            term,
+            is_candidate_or_elected: true,
+            ..Role::default()
+        };
+        let leader_in = |term| Role {
+            is_leader: true,
+            ..candidate_in(term)
+        };
+
+        meter.role(&Role::default(), &candidate_in(1));
+        meter.role(&candidate_in(1), &candidate_in(2));
+        meter.role(&candidate_in(2), &leader_in(2));
+        meter.role(&leader_in(2), &leader_in(2));
+
+        let counters = registry.snapshot().counters;
+        for (name, expected) in [("raft.state.candidate", 2.0), ("raft.state.leader", 1.0)] {
+            let counter = counters.iter().find(|counter| counter.name == name);
+            assert_eq!(counter.unwrap().total_sum, expected, "{name}");
         }
     }
 }

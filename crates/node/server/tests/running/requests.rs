@@ -333,6 +333,7 @@ async fn requests_and_those_that_fail_are_counted() {
         ("rpc.request", 3.0),
         ("rpc.request_error", 1.0),
         ("rpc.query", 2.0),
+        ("raft.state.candidate", 1.0),
     ] {
         let found = snapshot
             .counters
