@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::{Method, StatusCode as S};
 use serde_json::Value;
 use tribune_api::messages as m;
+use tribune_api::why::{Reason, Why};
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_endpoints::ROUTES;
 use tribune_http_server::Reply;
@@ -575,6 +576,37 @@ async fn an_agent_reserves_memory_for_checks_that_it_repeats_for_each_instance()
         ask(&api, "GET /v1/agent/health/service/id/1", "").await.0,
         503
     );
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn why_lists_an_unsynced_instance_if_it_matches_the_filters() {
+    let agent = Agent::start().await;
+    let node = &agent.api.config.node.name;
+    let service = r#"{"ID":"web1","Name":"web"}"#;
+    let registered = ask(&agent.api, "PUT /v1/agent/service/register", service).await;
+    assert_eq!(registered.0, 200);
+    let row = r#"{"Node":"node1","ServiceID":"web1"}"#;
+    let removed = ask(&agent.api, "PUT /v1/catalog/deregister", row).await;
+    assert_eq!(removed.0, 200);
+
+    for (params, expected) in [
+        (String::new(), 1),
+        ("service-id=web1".to_owned(), 1),
+        (format!("node={node}&service-id=web1"), 1),
+        ("service-id=web2".to_owned(), 0),
+        ("node=another-node".to_owned(), 0),
+        ("limit=1&offset=1".to_owned(), 0),
+    ] {
+        let request = format!("GET /v1/agent/why/service/web?{params}");
+        let (status, text) = ask(&agent.api, &request, "").await;
+        assert_eq!(status, 200, "{params}");
+        let why: Why = serde_json::from_str(&text).unwrap();
+        assert_eq!(why.instances.len(), expected, "{params}");
+        for instance in why.instances {
+            assert_eq!(instance.dns.reasons.first(), Some(&Reason::NotInCatalog));
+        }
+    }
     agent.stop().await;
 }
 

@@ -108,13 +108,10 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         // `limit`.
         //
         // Leave them out if the request has an `offset`, so that later pages do not repeat them.
-        // Also leave them out if it filters by `node` or `service-id`, because `unsynced` does not
-        // apply those filters.
-        let is_narrowed = ["offset", "node", "service-id"]
-            .iter()
-            .any(|param| call.params.has(param));
-        if !is_narrowed {
+        if !call.params.has("offset") {
             unsynced_rows = unsynced(&api, local, &permissions, &name, &in_catalog);
+            let filter = InstanceFilter::of(&call.params);
+            unsynced_rows.retain(|instance| filter.matches(instance));
             instances.extend(unsynced_rows.iter().map(unsynced_instance));
         }
         add_local_details(&api, local, &mut instances).await;
@@ -239,6 +236,28 @@ async fn read(
     })
 }
 
+/// The `node` and `service-id` parameters of a request. A missing one matches every instance.
+struct InstanceFilter<'a> {
+    node: Option<&'a str>,
+    service_id: Option<&'a str>,
+}
+
+impl<'a> InstanceFilter<'a> {
+    fn of(params: &'a Params) -> InstanceFilter<'a> {
+        InstanceFilter {
+            node: params.find("node"),
+            service_id: params.find("service-id"),
+        }
+    }
+
+    fn matches(&self, instance: &Instance) -> bool {
+        let node = instance.node.node.as_str();
+        let service_id = instance.service.id.as_str();
+        self.node.is_none_or(|name| name.eq_ignore_ascii_case(node))
+            && self.service_id.is_none_or(|id| id == service_id)
+    }
+}
+
 /// Returns the instances that the `node` and `service-id` parameters select. With `limit`, returns
 /// one page of them, least healthy first, together with their total number.
 fn select<'a>(
@@ -246,14 +265,10 @@ fn select<'a>(
     endpoints: &[Instance],
     params: &Params,
 ) -> Result<(Vec<&'a Instance>, Option<usize>), HttpError> {
-    let node = params.find("node");
-    let service_id = params.find("service-id");
+    let filter = InstanceFilter::of(params);
     let mut selected: Vec<&Instance> = in_catalog
         .iter()
-        .filter(|instance| {
-            node.is_none_or(|name| name.eq_ignore_ascii_case(instance.node.node.as_str()))
-        })
-        .filter(|instance| service_id.is_none_or(|id| id == instance.service.id.as_str()))
+        .filter(|instance| filter.matches(instance))
         .collect();
     let (offset, Some(limit)) = page_range(params)? else {
         return Ok((selected, None));
