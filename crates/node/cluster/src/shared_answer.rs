@@ -106,10 +106,10 @@ impl SharedAnswer {
         if let Body::Catalog(rows) = &mut answer.body {
             tribune_state::catalog::translate_body(rows);
         }
-        Arc::new(SharedAnswer::of_server(
-            answer,
-            self.contact.unwrap_or_default(),
-        ))
+        Arc::new(SharedAnswer {
+            contact: self.contact,
+            ..SharedAnswer::from(CountedAnswer::from(answer))
+        })
     }
 
     /// Returns whether the server that sent this answer knew a leader, and when it last heard from
@@ -304,6 +304,7 @@ impl<T> Deref for Rows<T> {
 #[cfg(test)]
 mod tests {
     use tribune_replica::blocking_reads::answer_cache::CacheSize;
+    use tribune_state::catalog::CatalogBody;
     use tribune_state::config_entry::EntryRow;
     use tribune_state::replication::{
         EpochIndex, RowVersion, SourceChanges, SourceHead, VersionedRow,
@@ -311,6 +312,28 @@ mod tests {
     use tribune_state::{Body, Index, LogIndex, Secret};
 
     use super::*;
+
+    #[test]
+    fn wan_addresses_leave_the_contact_as_it_is() {
+        let with_leader = Contact {
+            known_leader: true,
+            ..Contact::default()
+        };
+        for contact in [Some(with_leader), None] {
+            let answer = Answer {
+                index: Index(1),
+                index_without_wait: Index(1),
+                at: LogIndex(1),
+                body: Body::Catalog(CatalogBody::Instances(Vec::new())),
+                is_filtered: false,
+            };
+            let shared = Arc::new(SharedAnswer {
+                contact,
+                ..SharedAnswer::from(CountedAnswer::from(answer))
+            });
+            assert_eq!(shared.with_wan_addresses().contact(), contact);
+        }
+    }
 
     #[test]
     fn an_evicted_encoding_no_longer_counts_towards_the_cache() {
