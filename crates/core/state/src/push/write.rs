@@ -205,10 +205,10 @@ fn try_apply(
         PushCommand::Pass { id, step } => {
             let is_at_step =
                 |rollout: &Rollout| rollout.id == *id && rollout.begun.len() as u64 == *step;
-            match find_running(writer.tables, is_at_step) {
-                Some(rollout) => Ok(advance(writer, rollout, by)),
-                None => Ok(0),
+            if let Some(rollout) = find_running(writer.tables, is_at_step) {
+                advance(writer, rollout, by);
             }
+            Ok(0)
         }
         PushCommand::Stop { prefix, id, why } => {
             let is_named = |rollout: &Rollout| {
@@ -508,17 +508,15 @@ fn begin(
 /// Moves a staged rollout of new KV values on to its next step, or marks it as completed if the
 /// final step has passed. If an unrelated write has changed one of the rollout's keys before the
 /// final step, the rollout is stopped instead.
-///
-/// Returns the number of keys that were reset to their old values. That is always 0, because a
-/// rollout that is stopped here has not written any key yet.
-fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> usize {
+fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) {
     let has_passed_final_step = rollout.written().is_some();
     if has_passed_final_step {
         end(writer, rollout, Ending::Completed);
-        return 0;
+        return;
     }
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
-        return stop(writer, rollout, &conflict);
+        stop(writer, rollout, &conflict);
+        return;
     }
 
     rollout.begun.push(writer.index);
@@ -542,7 +540,6 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -
         witnesses::add(writer.tables, &mut rollout);
     }
     put(writer, rollout);
-    0
 }
 
 /// Aborts a staged rollout. If the rollout has already written its keys, their old values are
