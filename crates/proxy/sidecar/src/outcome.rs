@@ -92,6 +92,9 @@ impl CallOutcome {
         // the error response arrived. The client's own sidecar has then normally counted the call
         // as a timeout. Both proxies report to the cluster's leader, so mark the error as one that
         // both have counted. The leader then counts it only once.
+        //
+        // `PATIENCE_MIN` cannot decide this here. A short wait may be a cancellation, which the
+        // client's sidecar does not count, but it may also be a short timeout, which it does.
         if self.has_client_left.get() {
             counters.add_late_error();
             counters.note_cause(FailureCause::Timeout);

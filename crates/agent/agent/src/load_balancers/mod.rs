@@ -270,8 +270,8 @@ impl LoadBalancers {
         for running in old_balancers.into_iter().flatten() {
             let stopping = running.balancer.stop();
             // The stopped balancer may hold locks in the cluster, for example while it orders a TLS
-            // certificate. Waiting for their release could delay the reload. So drop the task that
-            // would release the locks, and let them expire.
+            // certificate. Waiting for their release could delay the reload. Dropping the task
+            // releases them in the background instead.
             drop(stopping.release_locks);
             self.draining.add(stopping.listeners);
         }

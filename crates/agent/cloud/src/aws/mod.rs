@@ -122,7 +122,8 @@ fn looks_like_aws_region(name: &str) -> bool {
 
 /// True if `error`, from the search for AWS credentials, is taken to come from AWS's token service
 /// (STS). STS is the only source of credentials that depends on the region. `Throttled` counts too,
-/// because that is how a 503 response from STS is reported.
+/// because that is how a 503 response from STS is reported. That error does not name its source,
+/// but a wrong guess only costs one more search, in the machine's own region.
 fn is_from_sts(error: &CloudError) -> bool {
     matches!(
         error,

@@ -8,9 +8,9 @@ use crate::environment::InterfaceAddress;
 
 /// Sorts addresses by a comma-separated list of keys. A `-` in front of a key reverses its order.
 ///
-/// Addresses that cannot be compared, such as those of different IP families, keep their positions.
-/// That is not a total order, which the standard library's sorts require, so this is an insertion
-/// sort. The lists are short.
+/// The keys `address` and `size` treat addresses of different IP families as equal, and `private`
+/// compares them asymmetrically. That is not a total order, which the standard library's sorts
+/// require, so this is an insertion sort. The lists are short.
 ///
 /// # Errors
 /// If a key is unknown.

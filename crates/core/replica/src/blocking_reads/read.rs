@@ -389,7 +389,11 @@ fn needs_higher_level(query: &Query, view: &View) -> bool {
         | Query::Catalog(CatalogQuery {
             what: Catalog::Ingress(_),
             ..
-        }) => view.system().level < LEVEL_MESH && view.connect().active().is_some(),
+        }) => {
+            // A cluster without a CA root is still being formed, so its low level is no sign of an
+            // old leader. A local answer could miss the first root, which `Query::Trust` reads.
+            view.system().level < LEVEL_MESH && view.connect().active().is_some()
+        }
         _ => false,
     }
 }

@@ -183,6 +183,9 @@ impl Leader {
             }
         }
         if has_ample_space {
+            // The leader registers itself even while the cluster refuses writes. Those rows
+            // describe this cluster's own server, so no client loses data if a restore replaces
+            // them. `standby::admits` makes the same exception.
             commands.extend(self.registration.tick(now, view));
             let wall_ms = self.writes.admission.wall_ms;
             let last_index = context.consensus.last_index();

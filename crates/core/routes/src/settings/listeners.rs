@@ -160,6 +160,8 @@ fn listen_has_tls(top: &Block<'_>, tls: &TlsSettings, other_listeners: &[Listene
     if top.has("cert_file") {
         return true;
     }
+    // Certificates from ACME do not count. The HTTP-01 challenge arrives without TLS, so enabling
+    // ACME must not turn `listen` into a TLS listener.
     tls.has_files() && !other_listeners.iter().any(can_decrypt)
 }
 

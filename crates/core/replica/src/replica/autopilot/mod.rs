@@ -243,12 +243,10 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         .map_or(0, |hello| hello.bootstrap_expect);
     let server_count = members.voters.len() + members.learners.len() + added.len();
     // Do not enable a newer data format while a new cluster still waits for an expected server.
-    // That server may run an older version that cannot read the format.
+    // That server may run an older version that cannot read the format. The wait is over when the
+    // last of the `bootstrap_expect` servers are being added, or when the leader accepts writes,
+    // which it does only after they have all joined.
     let has_expected_servers = !added.is_empty() && server_count >= expected as usize;
-    // In a new cluster, the winner of the first election accepts writes only once all
-    // `bootstrap_expect` servers have joined as voters. It then sets `role.is_leader`. So the
-    // versions of all servers are known in two cases: if that flag is set, or if the last expected
-    // servers are being added right now (`has_expected_servers`).
     let accepts_writes = replica.role.is_leader;
     let knows_all_servers = accepts_writes || has_expected_servers;
     let Some(common) = common_level(replica, members, added) else {
