@@ -8,7 +8,6 @@ mod bootstrap_entries;
 mod cluster_role;
 mod configured_services;
 mod configured_syncs;
-mod configured_watches;
 mod coordinate;
 mod copies;
 mod data_dir;
@@ -26,6 +25,7 @@ mod sampling;
 mod sd_notify;
 mod signals;
 mod threads;
+mod watch_handlers;
 mod xds_server;
 
 pub use self::preflight::preflight;

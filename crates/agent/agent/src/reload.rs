@@ -21,11 +21,11 @@ use tribune_metrics::Gauge;
 
 use crate::configured_services::ReloadableProber;
 use crate::configured_syncs::FileSyncs;
-use crate::configured_watches::Watches;
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
 use crate::load_balancers::{LoadBalancers, Owner};
-use crate::{configured_services, configured_watches, sd_notify};
+use crate::watch_handlers::Watches;
+use crate::{configured_services, sd_notify, watch_handlers};
 
 /// The parts of a running agent that a reload changes.
 pub struct Reloader {
@@ -101,7 +101,7 @@ impl Reloader {
         loaded.config.join.label.clone_from(&current.join.label);
 
         let config = &loaded.config;
-        let new_watches = configured_watches::of(config)?;
+        let new_watches = watch_handlers::of(config)?;
         let api = self.handle.api();
         let listener_tls = self.listeners.prepare(config)?;
         let tls_between_agents = api.security.tls.prepare(config)?;

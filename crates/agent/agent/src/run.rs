@@ -51,7 +51,6 @@ use tribune_telemetry::{Collector, Telemetry};
 use crate::cluster_role::Participant;
 use crate::configured_services::ReloadableProber;
 use crate::configured_syncs::FileSyncs;
-use crate::configured_watches::Watches;
 use crate::data_dir::Data;
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
@@ -60,9 +59,10 @@ use crate::readiness::StartingAgent;
 use crate::reload::{Reloader, cluster_limits};
 use crate::signals::{PidFile, Signals};
 use crate::threads::Threads;
+use crate::watch_handlers::Watches;
 use crate::{
-    bootstrap_entries, configured_services, configured_syncs, configured_watches, coordinate,
-    data_dir, gauges, mesh, sampling, sd_notify,
+    bootstrap_entries, configured_services, configured_syncs, coordinate, data_dir, gauges, mesh,
+    sampling, sd_notify, watch_handlers,
 };
 
 /// Runs the `agent` command with its arguments, until a signal or an API request stops the agent.
@@ -464,7 +464,7 @@ impl Agent {
 
         // Start the watches and the load balancers.
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
-        watches.replace(configured_watches::of(&config)?).await;
+        watches.replace(watch_handlers::of(&config)?).await;
         let mut load_balancers = LoadBalancers::of_agent(handle.clone());
         let prepared = load_balancers
             .prepare(Owner::Agent(&config), ENDING_TIME_MAX)

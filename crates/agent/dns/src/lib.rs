@@ -9,10 +9,8 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-mod addresses;
 mod all_datacenters;
 mod lookup;
-mod metadata;
 pub mod names;
 mod question;
 mod record_finder;
@@ -24,7 +22,6 @@ mod serve;
 mod server_answers;
 mod source;
 mod wire;
-mod zones;
 
 use std::net::IpAddr;
 
@@ -33,12 +30,12 @@ use tribune_config::runtime::UDP_ANSWERS_MAX;
 use tribune_sorted::SortedSet;
 
 use self::lookup::LookupResult;
+pub use self::record_finder::zones::{distance as zone_distance, locality};
 use self::record_sets::RecordSets;
 pub use self::recursors::{Forward, Forwarder};
 pub use self::serve::open;
 use self::source::{Shuffler, Source, limit};
 use self::wire::{CLASS_IN, Code, Limits, Reply, TYPE_SRV, UDP_BYTES};
-pub use self::zones::{distance as zone_distance, locality};
 use crate::server_answers::Need;
 
 /// The longest answer over UDP, whatever payload size the client offers. The limit restricts
@@ -169,7 +166,7 @@ fn is_cacheable(request: &request::Request, limits: Limits, source: &Source) -> 
     // With the setting `prefer_zone`, an answer lists only the instances in the client's
     // availability zone. The cache holds the answers for this agent's own zone. A client on another
     // machine may be in a different zone, so its request must not use the cache.
-    if zones::remote_caller(request, source).is_some() {
+    if record_finder::zones::remote_caller(request, source).is_some() {
         return false;
     }
     let is_up_to_date = source.outdated.is_none();

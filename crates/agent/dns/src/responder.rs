@@ -29,11 +29,11 @@ use tribune_state::{Body, Caller, Query};
 use super::record_sets::RecordSets;
 use super::source::Outdated;
 use super::wire::TYPE_PTR;
-use super::zones::CallerZones;
 use super::{
     Forward, Forwarder, MissingData, Response, Shuffler, Source, Transport, all_datacenters,
     respond,
 };
+use crate::record_finder::zones::CallerZones;
 use crate::server_answers::{Fetched, Need, Scope};
 
 /// Limits the open TCP connections. At the limit, a new connection closes the oldest connection of

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tribune_cluster::Memory;
 use tribune_config::RuntimeConfig;
 
-use super::zones::CallerZones;
+use crate::record_finder::zones::CallerZones;
 use crate::server_answers::Fetched;
 
 /// The data and settings from which a request is answered.

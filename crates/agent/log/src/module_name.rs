@@ -37,8 +37,8 @@ const FIXED_NAMES: &[(&str, &str)] = &[
     ("agent::cluster_role", "participant"),
     ("agent::configured_services", "local_services"),
     ("agent::configured_syncs", "sync"),
-    ("agent::configured_watches", "watches"),
     ("agent::data_dir", "data"),
+    ("agent::watch_handlers", "watches"),
     ("agent::xds_server", "grpc"),
     ("auth::login", "login"),
     ("auth", "access"),
@@ -79,10 +79,7 @@ mod tests {
             ("tribune_agent::bootstrap_entries", "agent.mesh"),
             ("tribune_agent::cluster_role", "agent.participant"),
             ("tribune_agent::data_dir", "agent.data"),
-            (
-                "tribune_agent::configured_watches::handler",
-                "agent.watches",
-            ),
+            ("tribune_agent::watch_handlers::handler", "agent.watches"),
             ("tribune_agent::xds_server::stream", "agent.grpc"),
             ("tribune_acme::kv_storage::held_key", "agent.acme.cluster"),
             (

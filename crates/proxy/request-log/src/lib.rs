@@ -8,7 +8,7 @@
 
 mod access;
 mod ids;
-mod query;
+mod query_redaction;
 mod queue;
 mod record;
 mod trace;

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 
 use crate::access::AccessLog;
 use crate::ids::{X_REQUEST_ID, set_request_id};
-use crate::query::without_login;
+use crate::query_redaction::without_login;
 use crate::trace::{SpanContext, SpanKind, Tracer};
 
 /// The destinations to which a proxy records requests. A proxy that records nothing does not need

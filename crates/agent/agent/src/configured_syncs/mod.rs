@@ -15,7 +15,7 @@ use tribune_http_api::ApiHandle;
 use tribune_http_api::api::reports::Reports;
 use tribune_metrics::{ComputedGauge, count_as_f64};
 
-use crate::configured_watches;
+use crate::watch_handlers;
 
 /// The running `sync` blocks. Dropping this value stops them.
 pub struct FileSyncs {
@@ -80,7 +80,7 @@ impl FileSyncs {
         let fetch = move |target| {
             let handle = handle.clone();
             let caller = token.as_str().into();
-            async move { configured_watches::fetch(&handle, caller, target).await }.boxed()
+            async move { watch_handlers::fetch(&handle, caller, target).await }.boxed()
         };
         let mut block = Block::new(settings.clone(), Arc::new(fetch));
 

@@ -16,13 +16,13 @@ use tribune_http_api::{ApiHandle, Call};
 use tribune_state::acl::AgentTokens;
 use tribune_watch::Fetched;
 
-use crate::configured_watches;
+use crate::watch_handlers;
 
 pub struct InProcess(pub Arc<ApiHandle>);
 
 impl AgentApi for InProcess {
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
-        Box::pin(configured_watches::fetch(
+        Box::pin(watch_handlers::fetch(
             &self.0,
             self.0.api().security.access.dns_token(),
             target,
@@ -86,5 +86,5 @@ async fn send_with_agent_token(
         caller,
         ..Call::in_process(request.method, query, request.body)
     };
-    Ok(configured_watches::fetched(handle.answer(path, call).await))
+    Ok(watch_handlers::fetched(handle.answer(path, call).await))
 }

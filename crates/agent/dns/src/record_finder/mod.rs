@@ -9,10 +9,13 @@
 //! from another datacenter gets the label of that datacenter.
 //! Source: recordings dns/basic, dns/service.
 
+mod addresses;
 mod authority;
 mod findings;
+mod metadata;
 #[cfg(test)]
 mod tests;
+pub(crate) mod zones;
 
 use std::collections::BTreeMap;
 use std::mem::{replace, take};
@@ -27,8 +30,8 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::query::{self, TypedQuery};
 use tribune_state::{Index, NodeName, Query, ServiceName};
 
+use self::addresses::{Host, address_data, address_of, has_address};
 pub use self::findings::Findings;
-use crate::addresses::{Host, address_data, address_of, has_address};
 use crate::question::{LocalName, Lookup, address_label, in_datacenter, local_name};
 use crate::record_sets::AnswerSource;
 use crate::request::Request;
@@ -38,7 +41,7 @@ use crate::wire::{
     Code, Data, Name, Record, Reply, TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_CNAME, TYPE_NS, TYPE_SOA,
     TYPE_SRV, TYPE_TXT,
 };
-use crate::{Shuffler, Source, limit, metadata, zones};
+use crate::{Shuffler, Source, limit};
 
 /// The number of name servers in an answer.
 const NAME_SERVERS_MAX: usize = 3;

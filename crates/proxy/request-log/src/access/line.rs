@@ -12,7 +12,7 @@ use jiff::Timestamp;
 
 use super::Format;
 use crate::ids::write_hex;
-use crate::query::redact;
+use crate::query_redaction::redact;
 use crate::record::{Summary, bytes_of, truncate};
 
 /// The buffers that are reused from one line to the next.

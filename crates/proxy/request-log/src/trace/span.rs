@@ -8,7 +8,7 @@ use hyper::Version;
 use hyper::http::uri::Authority;
 
 use super::otlp::{Attribute, KIND_CLIENT, KIND_SERVER, STATUS_ERROR, Span, Status};
-use crate::query::redact;
+use crate::query_redaction::redact;
 use crate::record::{RequestHead, Summary, bytes_of, truncate};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

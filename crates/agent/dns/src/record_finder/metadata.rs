@@ -4,7 +4,7 @@ use tribune_config::RuntimeConfig;
 use tribune_state::TextMap;
 use tribune_state::catalog::NodeRow;
 
-use super::wire::{Data, Name, Record};
+use crate::wire::{Data, Name, Record};
 
 /// If a metadata key starts with this prefix, its TXT record contains only the value.
 const META_BARE_PREFIX: &str = "rfc1035-";

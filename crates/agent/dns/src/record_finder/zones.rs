@@ -12,8 +12,8 @@ use tribune_state::cache::Cache;
 use tribune_state::catalog::{Consumer, InstanceStatus, Locality, NodeRow, ServiceRow};
 use tribune_state::query;
 
-use super::Source;
-use super::request::{Edns, Request};
+use crate::Source;
+use crate::request::{Edns, Request};
 use crate::server_answers::{Need, Scope};
 
 /// How long the availability zone of a DNS client is cached, in seconds. Finding the zone is
