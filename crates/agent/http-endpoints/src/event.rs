@@ -121,9 +121,10 @@ fn encode_for_gossip(event: &UserEvent) -> Result<Vec<u8>, HttpError> {
 /// An event does not pass through a server, yet it can start programs on other nodes. This agent's
 /// own ACL settings and cached permissions are therefore not enough to authorize it.
 async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    // Skip the authorization only if no server in the gossip pool has ACLs enabled. During a
-    // migration, that includes Consul's servers. Their agents receive the event too, and act on it
-    // without checking who sent it, so the permission must be checked here.
+    // The caller wants to fire a user event. Skip the ACL check only if no server in the gossip
+    // pool has ACLs enabled. During a migration from Consul, the pool also contains Consul's
+    // servers, and those count as well. Consul's agents act on a user event without checking who
+    // sent it, so the permission must be checked here.
     let is_any_server = |member: &&tribune_gossip::Member| {
         is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
@@ -180,8 +181,9 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
         let is_restore = event.name == resync::EVENT && is_empty;
         let is_new_leader = event.name == NEW_LEADER_EVENT && !is_json;
         if is_restore || is_new_leader {
-            // A snapshot restore may have rolled back this agent's registrations, or they may have
-            // failed while there was no leader. So sync them to the catalog again.
+            // The cluster has restored a snapshot, or has elected a new leader. A restore may have
+            // rolled back this agent's registrations in the catalog, and a registration may have
+            // failed while there was no leader. So send the registrations to the catalog again.
             resync::begin(&api.membership.lan, api.local.clone());
         } else if event.name == REPORT_EVENT && is_empty {
             // A server is about to restore a snapshot, which replaces the ACL tokens. It asks all

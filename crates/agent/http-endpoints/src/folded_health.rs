@@ -9,7 +9,9 @@ use tribune_state::paged_lists::{Sidecars, instance_health};
 pub(crate) struct FoldedHealth(Sidecars<Health>);
 
 impl FoldedHealth {
-    /// Finds the sidecars among these instances.
+    /// Builds a table of the sidecar proxies in `instances` that are not passing their health
+    /// checks. `of` uses the table to give a service instance the health of its sidecar, if that is
+    /// worse than the instance's own.
     pub fn new(instances: &[Instance]) -> FoldedHealth {
         let states = instances
             .iter()

@@ -39,7 +39,9 @@ const INSTANCES: ReadSpec = ReadSpec {
     near: false,
 };
 
-/// A query result caches its JSON encodings in numbered slots. This is the slot for a JSON list.
+/// A query result caches the JSON that was built from it, with a numbered slot for each form of
+/// response. This file has two forms: a JSON list, which uses this slot, and a single JSON object,
+/// which uses `OBJECT_SLOT`.
 const LIST_SLOT: usize = 0;
 /// A query result caches its JSON encodings in numbered slots. This is the slot for the JSON that
 /// shows one node as an object, rather than a list of nodes.

@@ -90,11 +90,13 @@ fn decode_request(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeE
     from_value(value, Unknown::Ignore)
 }
 
-/// Reconciles `Checks` and `NodeChecks`, the two lists of health checks in a request to create a
-/// session. Each list defaults to `serfHealth` if the client omits it.
+/// Combines `Checks` and `NodeChecks`, the old and the new field in which a client lists a
+/// session's health checks. A field that the client has omitted was filled with the default,
+/// `serfHealth`, during decoding.
 ///
-/// A client that sends either list empty wants neither, so the other list is cleared too. If
-/// `Checks` holds only `serfHealth`, it is dropped, so that `NodeChecks` alone decides.
+/// A client that knows only one of the fields must be able to override that default. So if either
+/// list is empty, both are cleared. Likewise, `Checks` is cleared if it holds only `serfHealth`, so
+/// that the default is not added to the client's own `NodeChecks`.
 fn with_default_checks(request: SessionRequest) -> SessionRequest {
     let is_checks_empty = request.checks.as_ref().is_none_or(Vec::is_empty);
     let is_node_checks_empty = request.node_checks.as_ref().is_none_or(Vec::is_empty);

@@ -37,8 +37,8 @@ pub fn encode<T: Serialize>(
 
 /// Builds a reply from a query result, and caches the JSON for other requests with the same result.
 ///
-/// This differs from `encode` in that `render` does the serializing itself, and may fail. It
-/// returns the JSON bytes, and any memory that it has reserved for them.
+/// `render` is called if the JSON is not cached yet. It must return the JSON bytes, and any memory
+/// that it has reserved for them. To pass a serializable value instead of bytes, use `encode`.
 ///
 /// # Errors
 /// If `render` fails.

@@ -47,9 +47,12 @@ impl Params {
         before_token
     }
 
-    /// Finds a token that has ended up inside another parameter. That happens if a script appends
-    /// `?token=` to a URL that already has a query. The token is then part of the last parameter's
-    /// value, or of its name if that parameter has no value and the `=` is escaped.
+    /// Finds an ACL token that has ended up inside another query parameter. That happens if a
+    /// script appends `?token=` to a URL that already has a query.
+    ///
+    /// The token is usually in a parameter's value, as in `?dc=dc1?token=secret`. If the script
+    /// percent-encodes what it appends, the token can also be in a parameter's name, as in
+    /// `?recurse%3Ftoken%3Dsecret`.
     pub fn misplaced_token(&self) -> Option<&str> {
         self.pairs.iter().find_map(|(name, value)| {
             let (_, token_in_value) = split_at_token(value);
@@ -64,8 +67,8 @@ impl Params {
         self.find(name).is_some()
     }
 
-    /// Returns true if a boolean parameter is present and not set to false. Consul's routes use
-    /// `has` instead, because Consul ignores the value.
+    /// Returns true if a boolean parameter is present and not set to false. For a parameter that
+    /// also exists in Consul's API, use `has` instead, because Consul ignores the value.
     #[inline]
     pub fn is_on(&self, name: &str) -> bool {
         self.has(name) && !self.is_off(name)

@@ -35,10 +35,11 @@ pub const GZIP_BYTES_MIN: usize = 1400;
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
 /// The agent has a memory budget for HTTP responses that clients have not read yet. A response that
-/// reuses a cached body does not count against that budget if the body is at most this large.
+/// reuses a cached body of at most this size does not count against that budget. Many clients can
+/// share one such body, and it takes little memory.
 ///
-/// If the cached body is larger, each response counts with the body's full size, because a single
-/// slow client can keep the whole body in memory.
+/// With a larger cached body, each response counts with the body's full size. Otherwise a few slow
+/// clients could keep a lot of memory in use without being counted.
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
 /// The memory budget for all large responses, until their clients have read them.
@@ -72,8 +73,8 @@ pub struct Reply {
     /// reserved none.
     pub reservation: Option<Reservation>,
     /// `Some` if this request built a large body and cached it for other requests. The memory for
-    /// that body is already reserved. The guard lets the server take the reservation back, by
-    /// aborting this request, if memory runs out while the client reads too slowly.
+    /// that body is already reserved. While the `Reading` value exists, the server may abort this
+    /// request if memory runs short and the client reads too slowly.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -93,8 +94,9 @@ pub enum ErrorCause {
     MissingToken,
 }
 
-/// The cache entry for a compressed body: the shared answer that the body was encoded from, and the
-/// key under which that answer caches the compressed bytes.
+/// Says where to cache the compressed body of a response. Requests that get the same query result
+/// share one `SharedAnswer`, which holds that result and a cache of the bodies that were built from
+/// it. `form` is the key in that cache.
 #[derive(Debug)]
 pub struct PackedBody {
     pub answer: Arc<SharedAnswer>,
@@ -230,12 +232,14 @@ impl Reply {
     /// Small bodies are exempt. The threshold is `ANSWER_BYTES_FREE`, or `SHARED_BYTES_FREE` for a
     /// body that other responses share. Call this after `gzipped`, which replaces the body.
     pub async fn reserve(&mut self, budget: &Arc<MemoryBudget>, transfer: &Arc<Transfer>) -> bool {
-        // `packed` is needed only for compression, which is done by now. Drop it, so that a slow
-        // client does not keep the whole query result in memory.
+        // `self.packed` points to the query result that this body was built from, so that the
+        // compressed body can be cached there. Compression is done by now. Drop the pointer, or a
+        // slow client would keep the whole query result in memory.
         self.packed = None;
         if let Some(reading) = self.reading.take() {
-            // This body is already charged to the memory budget, so reserve nothing more. Just keep
-            // the `reading` guard alive until the client has read the body.
+            // Memory was reserved for this body when it was built, so reserve nothing more. Attach
+            // `reading` to the body. As long as that guard exists, the server knows that this
+            // client is still reading, and can abort it if it is too slow and memory runs short.
             self.body = held(mem::take(&mut self.body), reading);
             return true;
         }

@@ -247,9 +247,9 @@ impl Heads {
     /// # Errors
     /// If the memory budget has no room for the headers.
     pub fn take(&mut self, bytes: usize, transfer: &Arc<Transfer>) -> io::Result<()> {
-        // Restart the count of header bytes with each request. This is accurate for most clients,
-        // which send all headers together and do not begin the next request before they get the
-        // response.
+        // We count the bytes of each request's headers, so that we can reserve memory for unusually
+        // long ones. If another request has begun since the last call, restart the count. The count
+        // is only an estimate, because one read from the socket may span two requests.
         if transfer.requests() != self.requests {
             self.bytes = 0;
             self.requests = transfer.requests();
@@ -296,8 +296,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientStream<S> {
             // A successful read of no bytes means that the client has closed its sending side.
             Poll::Ready(Ok(())) if has_read_nothing => self.poll_half_close(context).map(Ok),
             Poll::Ready(Ok(())) => Poll::Ready(self.process_input(buffer, start)),
-            // This connection has reserved memory for long request headers. Disconnect it if the
-            // client is too slow and other connections need the memory.
+            // The client has sent part of some long request headers, for which we have reserved
+            // memory. Close the connection if the client sends the remainder too slowly while other
+            // connections need that memory.
             Poll::Pending if holds_head_memory => self
                 .transfer
                 .poll_gives_way(context)

@@ -225,7 +225,9 @@ impl Sink {
         } else {
             written.file.reserve(RESERVED_BYTES)
         };
-        // After a failure, `file` stays `None`, and dropping `written` closes the file.
+        // Keep the audit log file open only if disk space could be preallocated in it. Otherwise
+        // close it, so that the next attempt opens it again. An operator may have deleted the old
+        // file by then, to free disk space.
         if reserved.is_ok() {
             *file = Some(written.file);
         }

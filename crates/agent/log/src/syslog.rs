@@ -118,8 +118,9 @@ impl Connection {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
                 sent => sent.map(drop),
             },
-            // On a stream socket, even a full buffer is an error, so that the caller reconnects.
-            // Otherwise the next line could be appended to a partly written one.
+            // If the syslog daemon reads too slowly and the socket's buffer fills up, a line may be
+            // written only in part. Return the error, so that the caller reconnects. On the same
+            // connection, the next line would be appended to the partial one.
             Connection::Stream(stream) => stream.write_all(format!("{packet}\n").as_bytes()),
         }
     }

@@ -80,9 +80,10 @@ pub(crate) struct CertificateRefusals {
 #[derive(Clone, Copy, Debug)]
 struct LastRefusal {
     at: Instant,
-    /// This server has refused a Consul agent, and so lists that agent as lacking a valid
-    /// certificate. This field says what the agent must do to get off the list: connect
-    /// successfully, or obtain a new certificate.
+    /// The evidence that this server needs before it stops reporting that a Consul agent has a
+    /// certificate problem. If the server has refused to renew the agent's certificate, this is
+    /// `Proof::Signed`: the agent must obtain a new one. After any other refusal, a successful
+    /// connection is enough.
     needs: Proof,
 }
 
@@ -138,10 +139,12 @@ impl CertificateRefusals {
     /// Computes two lists of Consul agents, which this server publishes as gossip tags. `own_name`
     /// is this server's name.
     ///
-    /// The first list has the agents whose certificate problem this server has recently seen. It is
-    /// shown to operators. The second list has the agents that other servers report as having such
-    /// a problem, although this server has seen their certificates work. It tells those servers to
-    /// stop reporting them.
+    /// The first list is for operators. It has the agents whose TLS certificate or signing request
+    /// this server has recently refused.
+    ///
+    /// The second list has the agents that another server still reports in that way, but whose
+    /// certificates have since worked with this server. A repaired agent connects to only one
+    /// server, so the other servers need this list to learn of the repair.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
         self.proofs.retain(|_, stored| is_recent(stored.at, now));
         self.drop_settled_refusals(members, own_name, now);
@@ -168,9 +171,9 @@ impl CertificateRefusals {
             // This server has refused a Consul agent because of a certificate problem. Check
             // whether another server has announced by gossip that the problem is solved.
             //
-            // `refusal.needs` is the evidence that we require: a successful connection, or a newly
-            // signed certificate. A newly signed certificate is always enough. Announcements have
-            // no timestamp, so we cannot check that one is newer than our refusal.
+            // An announcement says either that the agent has connected successfully, or that it has
+            // received a new certificate. A new certificate solves any problem. A successful
+            // connection counts only if `refusal.needs` asks for no more than that.
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
             let is_repaired =

@@ -36,8 +36,9 @@ use crate::pool_marks::{self, MET_CONSUL};
 use crate::stepping_back::{self, ClaimTracker};
 use crate::{LanPool, refused_agents, storage};
 
-/// The time limit for exchanging member lists with another gossip member. After that, this server
-/// tries the next member.
+/// Before this server advertises itself to Consul's agents, it may have to fetch an up-to-date
+/// member list from another member of the gossip pool. This is how long it waits for that list
+/// before it asks a different member.
 const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// `follow_pool` sleeps this many times as long as it took to examine the members, which limits its
@@ -49,7 +50,9 @@ const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// How long a client agent waits before it reports that the pool has only Consul's servers, because
 /// it may find Tribune's servers a moment later.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
-/// The time that gossip needs to tell the whole pool that a server has returned.
+/// The time that we allow for a gossip message to reach the whole pool. When a Consul server is
+/// restarted after a migration, `confirm_returns` tells all members several times that the server
+/// is back. It waits this long before each of those announcements.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
 /// How many times this server tells the gossip pool that a Consul server has returned. A migration
 /// to Tribune marks Consul's servers as having left. If they are restarted later, this message
@@ -92,9 +95,11 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
 }
 
 /// Decides whether this server advertises itself to Consul's agents (with the gossip tag
-/// `role=consul`) and answers their RPCs. It decides again after every change, until the server
-/// leaves the gossip pool. Returns immediately if the pool has a gossip label, because Consul's
-/// agents cannot join it then.
+/// `role=consul`) and answers their RPCs. That depends mainly on whether Consul's own servers are
+/// in the gossip pool, and on how far a migration from Consul has got. The decision is made again
+/// whenever either changes, until this server leaves the pool.
+///
+/// Returns immediately if the pool has a gossip label, because Consul's agents cannot join it then.
 pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeConfig) {
     if !config.join.label.is_empty() {
         return;
@@ -131,8 +136,10 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
     }
 }
 
-/// Keeps `candidate.mode` equal to the cluster's replicated `Mode` setting, which says whether the
-/// cluster accepts writes and is visible to Consul's agents.
+/// Watches the cluster's `Mode` setting, and copies each new value into `candidate`. That channel
+/// holds the facts from which this server decides whether to advertise itself to Consul's agents.
+/// The mode is one of them, because it can order the servers to hide from those agents during a
+/// migration.
 async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     let mut index = Index(0);
     loop {
@@ -154,8 +161,10 @@ async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
 }
 
 /// Sets or removes the gossip tag `role=consul`, which makes Consul's agents use this server.
-/// Decides again whenever the pool's members change, or `candidates` reports a change of this
-/// server's own state.
+/// `Candidate::offers_itself` has the rules for that decision.
+///
+/// The decision is made again whenever the pool's members change, or the channel `candidates`
+/// delivers a new state of this server, such as that it has caught up with the Raft log.
 async fn follow_pool(
     pool: &LanPool,
     gossip: &Gossip,
@@ -177,7 +186,9 @@ async fn follow_pool(
     let mut claim_tracker = has_own_tag(pool, SERVES_CONSUL).then(|| ClaimTracker::new(pool));
     loop {
         let began = Instant::now();
-        // Read this flag before the members: the member list is complete before the flag is set.
+        // `knows_pool` becomes true once we know all members of the gossip pool. Read it before the
+        // member list. In the other order, we could read a partial list, then see the flag set, and
+        // wrongly take that list for complete.
         let is_list_complete = *knows_pool.borrow_and_update();
         let mut candidate = *candidates.borrow_and_update();
         let (census, other_servers) = {
@@ -201,9 +212,10 @@ async fn follow_pool(
         }
         server.set_consul_quorum(policy.consul_quorum);
 
-        // Consul's agents may still call this address because another server used to run here.
-        // Refuse their calls until the leader has decided whether this new cluster must wait for
-        // data from Consul. Otherwise they could read an empty catalog and KV store.
+        // This server may have taken over the address of a Consul server, so Consul's agents may
+        // call it even before it advertises itself. A new cluster is empty, and its leader must
+        // first decide whether to wait for a migration of Consul's data. Refuse the agents' calls
+        // until the leader has decided. Otherwise they could read an empty catalog and KV store.
         let is_undecided = other_servers.is_undecided(candidate.mode);
         let answers_calls = policy.answers_consul_agents() && !asks_for_standby && !is_undecided;
         publish(&pool.answers_consul_agents, answers_calls);
@@ -218,14 +230,14 @@ async fn follow_pool(
         let yields_to_other_cluster = other_servers.winner.is_some();
         let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
         let should_offer = may_offer && candidate.offers_itself(&census);
-        // Before this server advertises itself to Consul's agents, it must be sure that it has not
-        // overlooked a Consul server in the gossip pool. Decide whether our member list is reliable
-        // enough for that.
+        // This server must not advertise itself to Consul's agents while Consul's own servers are
+        // in charge, or the agents would use two clusters at once. Decide whether our list of
+        // gossip members is reliable enough to rule that out.
         //
-        // If `mode` is set, a migration from Consul has already begun, and `mode` records whether
-        // this cluster is in charge. Any complete member list will then do. Otherwise, this server
-        // may be joining Consul's pool at this very moment, so it needs a list that it has just
-        // fetched from another member.
+        // If `mode` is set, a migration has begun, and `mode` itself says which cluster is in
+        // charge. It is then enough that we have received another member's full list at some point
+        // (`is_list_complete`). Without a mode, the member list is our only evidence, so we must
+        // have fetched it just now.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
         let knows_all_consul_servers = has_fresh_list || trusts_member_list;
         // Start or stop advertising this server to Consul's agents. Stopping is always safe.
@@ -303,9 +315,10 @@ async fn note_other_servers(
     let yields_to_other_cluster = !others.preferred.is_empty();
     let sees_others = others.lists_consul_server || yields_to_other_cluster;
     let has_met = match mode {
-        // The gossip tag `MET_SERVERS` tells the leader of a new cluster that another cluster
-        // exists, so that the leader makes the new cluster reject writes. Once the cluster has a
-        // mode, that decision has been made, so remove the tag.
+        // A new, empty cluster that finds another cluster's servers in its gossip pool must reject
+        // writes, because it is probably about to receive that cluster's data in a migration. The
+        // gossip tag `MET_SERVERS` asks the leader to arrange this, which the leader does by
+        // setting `mode`. So once `mode` is set, the tag can be removed.
         Some(_) => false,
         None if is_new_cluster && sees_others => true,
         None => return Ok(()),
@@ -328,10 +341,11 @@ async fn note_other_servers(
 /// Removes the gossip tags `MET_SERVERS` and `ASKS_FOR_STANDBY` from this server, once the cluster
 /// has an id and the leader has had time to see the tags.
 ///
-/// These tags ask the leader to make a new cluster reject writes. Until the leader has done so, the
-/// servers do not advertise themselves to Consul's agents. But the leader ignores the tags in an
-/// established cluster that already holds user data. If the tags stayed, the servers would then
-/// wait forever.
+/// Both tags ask the leader to put a new cluster into standby, where it rejects writes until
+/// Consul's data has been migrated to it. While that request is open, the servers do not advertise
+/// themselves to Consul's agents. But the leader ignores the request in an established cluster that
+/// already holds user data. If the tags stayed, the servers of such a cluster would never advertise
+/// themselves.
 ///
 /// Call this only after the server has caught up with the leader.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
@@ -378,12 +392,13 @@ fn sees_all_peers(pool: &LanPool, server: &Server, datacenter: &str) -> bool {
 }
 
 /// Runs `joins`, which makes the `retry_join` attempts. Pauses them while `pool.is_settled` is
-/// true, which means that the migration from Consul is complete and all of this server's Raft peers
-/// are alive.
+/// true, which means that this cluster has taken over from Consul and all of this server's Raft
+/// peers are alive.
 ///
-/// The pause matters because `retry_join` may still list the machines of the old Consul servers. If
-/// the migration is rolled back, Consul starts on those machines with empty data directories. A
-/// join would pull them into the gossip pool before their data is restored.
+/// The pause matters because `retry_join` may still list the machines of the old Consul servers. To
+/// return to Consul later, an operator starts empty Consul servers on those machines while this
+/// cluster is still serving. A join would pull those servers into the gossip pool before they have
+/// any data.
 pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn() -> F) {
     let mut settled = pool.is_settled.subscribe();
     // `wait_for` cannot fail, because the pool owns the sender.
@@ -440,8 +455,9 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         (true, true) => {
             tracing::info!("this server now offers itself to Consul's agents");
             gossip.announce_tags(tags).await?;
-            // The new tags tell Consul's agents that this is a server. Send the new-leader event
-            // too, because it makes them register in the catalog immediately.
+            // We have just announced the gossip tag `role=consul`, so Consul's agents can start to
+            // use this server. They may have had no server for a while. Send the new-leader event,
+            // which makes them sync their services to the catalog without delay.
             let name = pool.name.clone().into_bytes();
             gossip
                 .send_event(NEW_LEADER_EVENT.to_owned(), name)

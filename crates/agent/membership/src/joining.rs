@@ -64,9 +64,12 @@ pub async fn join_one(gossip: &Gossip, address: SocketAddr) -> Result<Option<Nod
     }
 }
 
-/// Joins the gossip pool through the address `agent`, retrying until it answers. Joins again, and
-/// logs the message `loss`, whenever `is_complete` finds that needed members are missing from the
-/// pool. Returns once the local agent has left the pool.
+/// Joins the gossip pool through the address `agent`, retrying until it answers. Returns once the
+/// local agent has left the pool.
+///
+/// `is_complete` says whether the pool has the members that the caller depends on, such as a server
+/// of its datacenter. Whenever those members are lost, this function logs the message `loss` and
+/// joins again.
 ///
 /// After each join, `answered` receives the names of the agents that answered. The list is empty if
 /// the address turns out to be the local agent's own.

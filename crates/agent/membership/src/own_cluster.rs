@@ -115,12 +115,11 @@ fn may_be_other_agent(agent: &str, config: &RuntimeConfig) -> bool {
 }
 
 /// Announces in gossip tags which cluster this agent belongs to and how healthy its disk is,
-/// whenever either changes.
+/// whenever either changes. Also saves the cluster's id on disk, so that the agent still knows its
+/// cluster after a restart.
 ///
-/// The parameter `cluster` watches the agent's cluster membership, and `read` extracts three things
-/// from each value: the tag to announce, the id of the agent's previous cluster, and the number of
-/// servers in its current cluster. The last two are only saved on disk with the cluster's id, for
-/// use after a restart.
+/// `read` converts each value of the channel `cluster` to the tag to announce, and to the values
+/// that are saved as `RememberedCluster::earlier` and `RememberedCluster::size`.
 pub async fn publish<T>(
     pool: Arc<LanPool>,
     config: RuntimeConfig,

@@ -79,7 +79,8 @@ impl OwnTags {
 
 #[derive(Debug, Default)]
 pub(crate) struct TagUpdate {
-    /// The tags to publish, or `None` if the pool should keep the current ones.
+    /// The gossip tags to publish. It is `None` if there is nothing to publish, either because no
+    /// tag has changed, or because even the indispensable tags exceed gossip's size limit.
     pub tags: Option<Tags>,
     /// Says which tags were left out because of gossip's size limit, so that the caller can log a
     /// warning. It is `None` if all tags fit, or if the same warning was already returned.
@@ -126,8 +127,12 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
         };
     };
 
-    // An optional tag may hold a list, with one item per line. Start by adding only the first line
-    // of each tag, so that one long list cannot use up gossip's size limit.
+    // Gossip limits the total size of an agent's tags. `kept` already has the essential tags. The
+    // optional ones only help operators to diagnose problems, so we add as much of them as fits.
+    //
+    // An optional tag may hold a list, with one item per line. This loop adds only the first item
+    // of each tag, so that one long list cannot crowd out the other tags. The next loop adds the
+    // remaining items.
     let mut left_out = Vec::new();
     for (name, value) in optional.iter().flatten() {
         let first_line = value.lines().next().unwrap_or_default();
@@ -140,8 +145,9 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
         }
     }
 
-    // Then add the further lines of each optional tag, as long as all tags together stay within
-    // gossip's size limit.
+    // The value of a gossip tag may be a list, with one item per line. The loop above has added
+    // only the first item of each optional tag. Add the remaining items, as long as all tags
+    // together stay within gossip's size limit.
     for (name, value) in optional.iter().flatten() {
         if left_out.contains(name) {
             continue;

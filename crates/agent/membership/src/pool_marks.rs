@@ -17,7 +17,9 @@ use crate::storage;
 /// reject writes until Consul's data has been migrated.
 pub(crate) const MET_CONSUL: &str = "met-consul-servers";
 /// This file exists in the data directory if the agent was last started with `serve_consul_agents`.
-/// That setting empties the gossip label, so that Consul's agents can join the pool.
+/// That setting changes the default gossip label, and agents with different labels cannot talk to
+/// each other. With this file, the agent can notice that the setting has changed, and refuse to
+/// start instead of losing contact with its pool.
 const SHARES_POOL: &str = "shares-pool-with-consul";
 
 /// Creates or removes a marker file while the agent runs. A failure is only logged, because it just
@@ -54,9 +56,9 @@ fn set_marker(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
 /// Called at startup, to keep the agent from losing contact with its gossip pool by accident.
 ///
 /// Agents can gossip only if they have the same `gossip_label`, and the default label depends on
-/// the setting `serve_consul_agents`. So this function first calls [`check_label`], which compares
-/// that setting with its value at the previous start. It then saves the current value on disk for
-/// the next start.
+/// the setting `serve_consul_agents`. [`check_label`] therefore fails, which stops the agent from
+/// starting, if a change of that setting would cut it off. If the check passes, this function saves
+/// the setting's current value on disk for the next start.
 ///
 /// # Errors
 /// If [`check_label`] fails, or the marker file cannot be changed.

@@ -72,7 +72,9 @@ pub(crate) async fn use_disk<T: Send + 'static, E: Display + Send + 'static>(
     work: impl FnOnce(&Path) -> Result<T, E> + Send + 'static,
 ) -> Option<T> {
     let dir = data_dir?;
-    // Skip the work if the data directory has been removed, because a write would create a new one.
+    // `work` reads or writes a file in the data directory. Do not call it if someone has deleted
+    // that directory, because writing the file would create the directory again and so undo the
+    // deletion.
     let work_if_dir_exists = move || dir.is_dir().then(|| work(&dir));
     let result_if_run = spawn_blocking(work_if_dir_exists).await.ok()?;
     let result = result_if_run?;

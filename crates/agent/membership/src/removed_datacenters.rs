@@ -63,8 +63,8 @@ fn still_removed(
         }
         let bytes_with_comma = name.len() + 1;
         free_bytes = free_bytes.saturating_sub(bytes_with_comma);
-        // Stop when the gossip tag is full. `free_bytes` cannot go below zero, so it is also zero
-        // if `name` is too long for the remaining space.
+        // Stop if this datacenter's name would use up all the space that is left in the gossip tag,
+        // or more.
         if free_bytes == 0 {
             break;
         }

@@ -21,8 +21,9 @@ const FILE: &str = "claim-to-consul-agents.json";
 /// agents. The server announces the priority in its initial gossip tags.
 pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
-    // `FILE` stores the cluster's priority as a JSON list with a single string. It is a list only
-    // so that the functions of `known_agents` can read and write it.
+    // When several Tribune clusters share a gossip pool, the one with the highest priority serves
+    // Consul's agents. `FILE` stores our cluster's priority as a JSON list with a single string. It
+    // is a list only so that we can reuse the file functions of `known_agents`.
     ClaimTag::parse(&stored.unwrap_or_default().concat())
 }
 
@@ -37,11 +38,8 @@ pub(crate) struct ClaimTracker<'a> {
     /// cluster.
     stored: ClaimTag,
     /// The `serving` argument of the previous call to `update`, or `None` until the server has
-    /// caught up with the Raft log.
-    ///
-    /// `update` compares it with the new argument to detect that an operator has run `tribune
-    /// operator mode -set=serving`. That command tells this server to stop waiting for a missing
-    /// cluster that used to serve Consul's agents.
+    /// caught up with the Raft log. `update` compares it with the new argument, to detect that an
+    /// operator has just run `tribune operator mode -set=serving`.
     last_serving: Option<ServingState>,
 }
 
@@ -94,12 +92,15 @@ impl<'a> ClaimTracker<'a> {
             Some(serving) => others.own_claim.next(serving, wall_ms()),
             None => self.stored.claim,
         };
-        // Before this server restarted, Consul's agents may have been using a different Tribune
-        // cluster. If that cluster is missing from the gossip pool, it may only be down for a
-        // moment. So this server waits for it, instead of serving the agents itself.
+        // During a migration, Consul's client agents use Tribune's servers. Their gossip pool may
+        // contain several Tribune clusters, but only one may serve them, because each has its own
+        // data. If this server left that job to another cluster before it restarted, it keeps doing
+        // so even while that cluster is missing from the pool. The other cluster may only be down
+        // for a moment.
         //
-        // An operator can end the wait with `tribune operator mode -set=serving`. Detect that
-        // command here, by checking whether the mode has just changed to `Serving`.
+        // If it is gone for good, an operator can make our cluster take over with `tribune operator
+        // mode -set=serving`. Detect that command here, by checking whether the mode has just
+        // changed to `Serving`.
         let is_ordered_to_serve = match (self.last_serving, serving) {
             (Some(before), Some(now)) => {
                 before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)
@@ -107,12 +108,14 @@ impl<'a> ClaimTracker<'a> {
             _ => false,
         };
         self.last_serving = serving;
-        // Build the gossip tag from which the servers in the pool work out which Tribune cluster
-        // serves Consul's agents. `claim` is our cluster's rank in that choice.
+        // If a gossip pool contains several Tribune clusters, only one may serve Consul's agents.
+        // Build the gossip tag from which the servers work out which one. `claim` is our cluster's
+        // rank in that choice.
         //
-        // `awaited` is the id of another cluster that served those agents before this server
-        // restarted, and that is missing from the pool. It may only be down for a moment, so we do
-        // not take over its agents unless an operator has told us to.
+        // `awaited` names another cluster that served those agents before this server restarted,
+        // and of which gossip has no news yet. That cluster may only be down for a moment. This
+        // server reads its own tag back, and treats the named cluster as the winner. So clear
+        // `awaited` if an operator has told our cluster to take over.
         let announced = ClaimTag {
             claim,
             awaited: if is_ordered_to_serve {
@@ -126,9 +129,11 @@ impl<'a> ClaimTracker<'a> {
             .await?;
 
         // Only one Tribune cluster in a gossip pool may serve Consul's agents. If another cluster
-        // has won that role, `others.winner` is its id. Save the id on disk, even if that cluster
-        // is currently missing from the pool. Otherwise this server could take over those agents
-        // after a restart.
+        // has that role, `others.winner` is its id. Save the id on disk.
+        //
+        // After a restart, this server may not see the other cluster in the pool at first. Without
+        // the saved id, it would start to serve the agents too, and they would use two clusters
+        // with different data.
         let to_store = ClaimTag {
             claim,
             awaited: others.winner,

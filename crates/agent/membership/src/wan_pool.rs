@@ -293,8 +293,9 @@ async fn join_configured_servers(
     lan: &LanPool,
 ) {
     // Do not join the WAN pool while Consul's servers still run in this datacenter, because other
-    // Consul datacenters would mistake this server for one of them. If the LAN pool has a gossip
-    // label, Consul's servers cannot be in that pool, so we need not wait.
+    // Consul datacenters would mistake this server for one of them. We need not wait if the LAN
+    // pool has a gossip label. Consul's agents send no label in their gossip packets, so they
+    // cannot be members of such a pool.
     if config.label.is_empty() && !config.wan_agents.is_empty() {
         crate::consul_agents::await_no_consul_server(lan, datacenter).await;
     }

@@ -36,7 +36,9 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// at this interval to see whether it has been granted. Polling is necessary because a change of
 /// permissions wakes no blocking query.
 pub(crate) const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
-/// How long to wait for fresh permissions before the cached ones are used instead.
+/// How long the agent waits for a server to send the current permissions of an ACL token. If no
+/// server answers in time, the agent goes on with the permissions that it has cached for that
+/// token.
 const PERMISSIONS_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The result of waiting for mesh data to change. It is `Some` if a blocking query has delivered
@@ -195,9 +197,11 @@ impl MeshControl {
         boxed(async { drop(next.await) })
     }
 
-    /// Runs `query` as a blocking query, like [`MeshControl::change`], but also yields its result.
-    /// Yields `None` if the query fails, or if the result's index is not higher than that of
-    /// `known`.
+    /// Runs `query` as a blocking query, and yields the new result. `known` is the result that the
+    /// caller already has. Yields `None` if the query fails, or if it ends without a higher index
+    /// than that of `known`.
+    ///
+    /// To wait for a change without getting the result, use [`MeshControl::change`].
     pub(crate) fn next_answer(
         &self,
         caller: &Caller,

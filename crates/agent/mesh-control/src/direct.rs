@@ -36,9 +36,9 @@ impl Readable {
         Ok(self.permissions.require(Resource::Service.read(service))?)
     }
 
-    /// Returns a future that waits until the xDS client's ACL permissions or the list of services
-    /// may have changed. The future then reads both again, and returns an up-to-date replacement
-    /// for `self`.
+    /// A `Readable` holds an xDS client's ACL permissions and the services that it may list. This
+    /// returns a future that waits until either may have changed, and then yields a new `Readable`
+    /// with the current data.
     ///
     /// The future is moved out of `self`. A second call therefore returns a future that never
     /// completes.

@@ -30,14 +30,13 @@ const QUERY_INTERVAL: Duration = Duration::from_secs(5);
 /// After an update, the next read waits this many times as long as the update took to compute, but
 /// at most for a second. This limits the CPU time that a large, busy service costs.
 const PAUSE_FACTOR: u32 = 20;
-/// The maximum number of nodes that the agent looks up in the catalog when a service loses its last
-/// healthy instance.
+/// The maximum number of nodes to look up in the catalog when a service loses its last healthy
+/// instance.
 ///
-/// An instance can vanish merely because the agent on its node is restarting, while the instance
-/// itself keeps running. In that case the whole node is missing from the catalog. So the agent
-/// looks up the nodes of the vanished instances, and lets proxies keep using the instances on
-/// missing nodes for a while. Checking a few nodes is enough, because one usable instance keeps the
-/// service reachable.
+/// When a client agent is restarted, it leaves the cluster, which removes its node and its service
+/// instances from the catalog. The instances keep running, though. So we look up the nodes of the
+/// vanished instances. If a whole node is missing, proxies may keep using its instances for a
+/// while. Checking a few nodes is enough, because one usable instance keeps the service reachable.
 const LOOKUPS_MAX: usize = 16;
 
 /// The result of looking up a service or running a prepared query.
@@ -50,8 +49,9 @@ struct Found {
     behind_proxies: Option<ServiceBehindProxies>,
     /// True if instances exist, but the token may not read any of them.
     is_hidden: bool,
-    /// The nodes that ran an instance of this service at the previous read, and have since left the
-    /// cluster.
+    /// If the service has no healthy instance left, this lists the nodes that recently ran one and
+    /// are missing from the catalog. Their agents may only be restarting, so the proxy keeps using
+    /// the instances on those nodes for a while.
     departed_nodes: Vec<String>,
     /// Completes when the instances should be read again.
     change: Task,
@@ -120,8 +120,8 @@ pub(crate) async fn read(
         tokio::select! {
             () = change => {}
             () = origin.leader_change(has_leader) => {}
-            // Poll while the ACL token may not read any of the instances. A blocking query would
-            // not wake when the token gains a permission, or is replicated to another datacenter.
+            // If the ACL token may not read any of the instances, poll until it may. A blocking
+            // query would not wake when the token's permissions change.
             () = sleep(REFUSAL_PAUSE), if is_hidden => {}
         }
     });
@@ -293,10 +293,10 @@ impl Origin {
 
     /// Runs the prepared query that `source` names, and returns the instances that it finds.
     ///
-    /// If those instances are sidecars or gateways, a second read fetches the service behind them.
-    /// After a failover, that service is in another datacenter than the query. `home` and `caller`
-    /// are the agent's local handle and ACL token, from which the connection to that datacenter is
-    /// derived.
+    /// If those instances are sidecars or gateways, a second read fetches the service that they
+    /// forward to, because its health decides which of them get calls. If the prepared query has
+    /// failed over, that read must go to another datacenter. The connection to it is derived from
+    /// `home`, which talks to this agent's own datacenter, and from the ACL token `caller`.
     async fn execute(
         &self,
         source: &Source,

@@ -299,7 +299,8 @@ pub async fn await_signature<F: Future<Output = Result<MeshOutcome, ControlError
 ) -> Result<Signature, ControlError> {
     let began = Instant::now();
     while began.elapsed() < BUSY_TIME_MAX {
-        // The only other outcome of a signing request is `NotNow`, which means the rate limit.
+        // The server either signs the certificate, or answers `NotNow` because it has reached its
+        // limit on the rate of signing. After `NotNow`, pause and try again.
         if let MeshOutcome::Signed { pem, trust, index } = request().await? {
             return Ok(Signature { pem, trust, index });
         }
@@ -336,13 +337,14 @@ impl Leaf {
 }
 
 impl Slot {
-    /// Stores the service's current certificate, and returns it. Normally this is `new`, which a
-    /// server has just signed.
+    /// Stores the certificate that the service should use from now on, and returns it. Normally
+    /// this is `new`, which a server has just signed.
     ///
-    /// If this machine's clock is behind, `new` may seem not to be valid yet.
-    /// [`EarlyCertificate::choose`] then prefers a certificate from an earlier call that has become
-    /// valid since. If there is none, this method fails, and the service keeps its old certificate.
-    /// Only a service without a usable certificate gets `new` anyway.
+    /// If this machine's clock is behind, `new` seems not to be valid yet.
+    /// [`EarlyCertificate::choose`] then sets it aside, and a later call to this method adopts it
+    /// once it has become valid. Until then, this method fails, so that the service keeps its old
+    /// certificate. But a service that has no usable certificate gets `new` at once, because that
+    /// is better than none.
     ///
     /// This method also fails instead of storing an expired certificate, because the agent must
     /// never hand one out.
@@ -372,9 +374,9 @@ impl Leaves {
             return slot;
         }
         let slot = Arc::<Slot>::default();
-        // Each KiB of host names counts as one more entry towards the cache's capacity. A gateway
-        // with many hosts has a large certificate, and gets a new one after each change of its
-        // hosts.
+        // The cache of certificates has a limited capacity. A certificate with many host names,
+        // such as a gateway's, takes much more memory than others. So each KiB of host names counts
+        // as one more entry towards that capacity.
         let host_bytes: usize = key.host_names.iter().map(String::len).sum();
         let weight = 1 + host_bytes / 1024;
         cache.insert(key.clone(), slot.clone(), weight);

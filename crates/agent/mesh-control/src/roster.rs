@@ -41,8 +41,9 @@ const BATCH_TIME: Duration = Duration::from_millis(200);
 /// How often the list of proxies is checked while a timeout is pending, for example while a
 /// disconnected proxy is expected to reconnect.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
-/// How often the list of current and recently connected proxies is checked while no timeout is
-/// pending for any of them.
+/// A background task goes through the agent's list of mesh proxies, for example to remove those
+/// that have disconnected and not come back. This is how often it does so while nothing changes and
+/// no entry is about to expire.
 const LONG_PAUSE: Duration = Duration::from_secs(600);
 const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
@@ -82,8 +83,10 @@ impl SharedRoster {
     }
 
     /// Records a proxy's acknowledgment that it has applied the configuration with this version.
-    /// `fault` describes any part that the proxy could not apply. The version also identifies the
-    /// proxy, because each connection's versions start at a random 63-bit number.
+    /// `fault` describes any part that the proxy could not apply.
+    ///
+    /// No proxy id is needed. On each connection, the versions count up from a random 63-bit
+    /// number, so in practice no two proxies use the same version.
     pub fn confirm(&self, version: u64, fault: Option<&str>) {
         let has_changed = self.lock().confirm(version, fault, now_s());
         if has_changed {
@@ -145,8 +148,8 @@ impl SharedRoster {
     }
 
     /// Tells the agent's service registry at once which port a proxy listens on, so that the port
-    /// is not assigned to another sidecar. The background task would do the same for all proxies,
-    /// but only later.
+    /// is not assigned to another sidecar in the meantime. Without this call, the registry would
+    /// learn of the port only with the next batched update about all proxies.
     async fn publish_port(&self, local: &Local, proxy: &str) {
         let mut published = self.published.lock().await;
         let Some(port) = self.lock().port(proxy) else {

@@ -28,9 +28,9 @@ use crate::{ControlError, MeshControl, instances, leaves};
 /// that completes when the data may have changed.
 pub(crate) struct Watched {
     reading: Reading,
-    /// Completes when the data that was read may have changed. If a blocking query has delivered
-    /// the new data, this task returns it. If the task returns `None`, the new data has to be
-    /// fetched with a separate read.
+    /// Completes when `reading` may be out of date. If the task has waited with a blocking query,
+    /// it can return the result of that query, which saves another read. If it returns `None`, for
+    /// example because it has only waited for a timer, the caller must read the data again.
     change: Task<NextAnswer>,
 }
 
@@ -66,9 +66,10 @@ pub(crate) async fn follow(
     Subscription { reader, topic }: Subscription,
     inputs: mpsc::Sender<Box<Input>>,
 ) {
-    // When following the instances of a service, this holds the nodes that ran them at the previous
-    // read. It lets the next read notice instances that have vanished only because their agent is
-    // restarting.
+    // When following the instances of a service, this remembers which nodes ran them at the
+    // previous read. If the instances vanish, the next read checks whether their nodes have left
+    // the catalog too. That happens while a node's agent restarts, so the instances are probably
+    // still running, and the proxy may keep using them for a while.
     let mut earlier_nodes = Vec::new();
     let mut last_caller = Caller::Anonymous;
     let mut next_answer = None;
@@ -172,12 +173,12 @@ async fn entries(
     let control = control.clone();
     let caller = caller.clone();
     let which = which.clone();
-    // Proxies that watch the same configuration entries share one blocking query. The task of one
-    // of those proxies polls the query for all of them.
+    // Each proxy has its own task that watches configuration entries. Tasks that watch the same
+    // entries share one blocking query, which one of them polls for all.
     //
-    // So start or join the shared query only inside this `async` block, which runs after our proxy
-    // has received `reading`. If we started the query earlier, our task could be stuck sending
-    // `reading` to a slow proxy. Nobody would poll the query in the meantime, and the other proxies
+    // Our caller first sends the entries that we have just read to its proxy, and only then polls
+    // `change`. So start or join the shared query only inside this `async` block. If we started it
+    // earlier, nobody would poll it while our caller waits for a slow proxy, and the other proxies
     // would get their updates late.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;

@@ -93,7 +93,9 @@ pub struct ProxyRequest {
     /// token has `service:write` for the proxy's service, the agent closes the stream, so that the
     /// proxy reconnects with that token. Otherwise, the agent treats the proxy's token as revoked.
     pub next_caller: Option<CurrentToken>,
-    /// True if the proxy is reconnecting after an earlier stream.
+    /// True if the proxy is already running with a configuration from an earlier connection to the
+    /// agent. Such a proxy may be handling traffic, so the agent tries to keep its intentions up to
+    /// date even if memory is short.
     pub is_running: bool,
     /// True if the proxy will acknowledge each configuration that it has applied.
     pub confirms_plans: bool,
@@ -173,10 +175,10 @@ pub async fn of_described(
         exposed_checks: Vec::new(),
     };
     let (mut driver, updates) = admit(control, id, Some(summary.clone()), request).await?;
-    // We gave `admit` only a summary of the proxy's settings, because `admit` stores them in the
-    // agent's list of proxies, where untrusted data must stay small. But `admit` has also built
-    // `driver.updater` from that summary. The updater computes the proxy's configuration and needs
-    // all settings, so rebuild it from `proxy`.
+    // The call to `admit` above has added the proxy to the agent's list of proxies. We gave it only
+    // a summary of the proxy's settings, because entries in that list must stay small. But `admit`
+    // has also built `driver.updater` from that summary. The updater computes the proxy's
+    // configuration and needs all settings, so rebuild it from `proxy`.
     let status = driver.updater.status().clone();
     driver.updater = ProxyUpdater::new(
         Subject::Proxy(proxy.into()),
@@ -320,20 +322,25 @@ async fn follow_registration(
 /// What to do with a proxy that connected with the agent's default ACL token. The agent checks this
 /// periodically, because the default token can be replaced while the proxy is connected.
 enum TokenCheck {
-    /// The proxy carries on with the ACL token that it has. Either nothing has changed, or the
-    /// proxy has no registration, and so no service for which a new token could be checked.
+    /// The proxy need not reconnect, and keeps the ACL token that it has. This is the result if the
+    /// agent's default token and the proxy's service are the same as when the proxy connected. It
+    /// is also the result while the proxy is not registered, because there is then no service to
+    /// check a new token against.
     Unneeded,
-    /// The agent's default ACL token was replaced, or the proxy was re-registered for a different
-    /// service. Either change suspends the proxy's configuration updates. The current default token
-    /// has `service:write` for the proxy's current service, so the agent closes the connection. The
-    /// proxy then reconnects, and gets updates again.
-    Reconnect,
-    /// The agent's current default ACL token lacks `service:write` for the proxy's service. Either
-    /// the token was replaced, or the proxy was re-registered for a service that the token does not
-    /// cover.
+    /// The agent should close the connection, so that the proxy reconnects and is authorized afresh
+    /// with the agent's current default ACL token.
     ///
-    /// Reconnecting would not help, so the proxy stays connected. It receives only changes of
-    /// intentions, which it still needs for its open connections.
+    /// This is needed after the default token is replaced, or after the proxy is re-registered for
+    /// a different service. The agent has checked that the current token has `service:write` for
+    /// the proxy's service, so the new connection should be accepted.
+    Reconnect,
+    /// The proxy relies on the agent's default ACL token, but that token lacks `service:write` for
+    /// the proxy's service. Either the token was replaced, or the proxy was re-registered for a
+    /// service that the token does not cover.
+    ///
+    /// The agent keeps the connection open, because it would have to refuse a new one. The proxy
+    /// receives only changes of intentions, which it still needs for the traffic that it is
+    /// carrying.
     Unusable,
 }
 
@@ -433,9 +440,13 @@ impl Driver {
         needs_check.then_some(default_token)
     }
 
-    /// For a proxy that connected with the agent's default ACL token, decides whether the proxy
-    /// should reconnect. It should if the default token or the proxy's service has changed, and the
-    /// current default token has `service:write` for that service.
+    /// Checks a proxy that connected with the agent's default ACL token. If that token has been
+    /// replaced since, or the proxy has been re-registered for a different service, the proxy must
+    /// be authorized afresh.
+    ///
+    /// If the current default token has `service:write` for the proxy's service, the result tells
+    /// the caller to make the proxy reconnect. Otherwise it tells the caller to treat the proxy's
+    /// token as revoked.
     async fn check_token(&self) -> TokenCheck {
         let (Some(new_token), Some(proxy)) =
             (self.replacement_token(), self.updater.registration())
@@ -545,8 +556,9 @@ impl Driver {
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
         let was_revoked = self.updater.status().is_revoked;
         let mut effects = Vec::new();
-        // If a proxy that uses the agent's default token is re-registered for a different service,
-        // treat the token as revoked until `check_token` has examined it. Otherwise a token that is
+        // This proxy may have connected with the agent's default ACL token, which the agent checks
+        // only periodically, in `check_token`. If the proxy is re-registered for a different
+        // service, treat that token as revoked until the next check. Otherwise a token that is
         // valid only for the old service could briefly get the configuration of the new one.
         let uses_default_token = self.next_caller.is_some();
         if uses_default_token && self.changes_service(&input) {

@@ -52,8 +52,9 @@ pub async fn checked_registration(
     Err(HttpError::internal(message))
 }
 
-/// Converts a registration to a command. Unlike `checked_registration`, this does not validate the
-/// service's metadata, and reads nothing from the catalog.
+/// Converts a registration to a command, without validating the service's `Meta` field. Request
+/// handlers should call `checked_registration`, which wraps this function and validates that field
+/// too.
 ///
 /// # Errors
 /// If the registration is invalid. The error describes the first problem.

@@ -90,8 +90,9 @@ impl Takeover {
     }
 
     /// Changes `data_dir` in `config` to the `tribune` subdirectory of Consul's data directory.
-    /// Also empties the gossip label, because Consul's agents use none, unless the operator has set
-    /// `gossip_label`.
+    ///
+    /// If the operator has not set `gossip_label`, this also removes Tribune's default gossip
+    /// label. Consul's agents use no label, so an agent with a label could not rejoin their pool.
     pub fn configure(&self, config: &mut RuntimeConfig) {
         config.role.data_dir = Some(self.own_dir());
         if !config.settings.is_set("gossip_label") {

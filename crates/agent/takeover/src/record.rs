@@ -21,7 +21,9 @@ pub struct Record {
     pub snapshot: Option<Digest>,
     /// The digest of the gossip encryption keys.
     pub keyring: Option<Digest>,
-    /// The digest of each token's secret, keyed by the kind of token.
+    /// The digests of the ACL tokens that Consul's agent had saved, keyed by the kind of token,
+    /// such as `default` or `agent`. The next import uses them to tell which tokens have changed
+    /// since.
     pub tokens: BTreeMap<String, Digest>,
     /// The digest of the file in which Consul's agent saved each service, keyed by service id. The
     /// next import takes over only the files whose digest has changed.

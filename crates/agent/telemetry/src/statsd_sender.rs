@@ -122,7 +122,9 @@ impl Collector {
             let interval_end = shutdown.run_until_cancelled(intervals.changed()).await;
             is_stopping = interval_end.is_none();
             if is_stopping {
-                // At shutdown, `Telemetry` ends the current interval early. Wait for that.
+                // Metrics are collected over fixed intervals, and only a finished interval can be
+                // sent. At shutdown, `Telemetry` finishes the current one early. Wait for that, so
+                // that the last metrics are not lost.
                 let _ = timeout(SEND_DELAY, intervals.changed()).await;
             }
             // Collect the metrics of the finished interval right away. They are sent only after

@@ -254,7 +254,8 @@ pub(super) fn variables(pairs: &[String], separator: char) -> Result<Value, Fail
             ))
         };
         let (name, value) = pair.split_once(separator).ok_or_else(malformed)?;
-        // The first assignment turns `null` into an object.
+        // `object` starts as `Value::Null`. `serde_json` turns it into an empty object when a field
+        // is first assigned.
         object[name] = value.into();
     }
     Ok(object)

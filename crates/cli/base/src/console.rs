@@ -59,8 +59,8 @@ pub struct Console {
     /// True if standard input is a terminal, so that the command can ask the user a question.
     pub input_is_terminal: bool,
     variables: Box<Variables>,
-    /// The client that the command created last. It is kept so that the program can report which
-    /// ACL rule denied a request.
+    /// The HTTP client that the command created last. A client remembers the agent's explanation of
+    /// why an ACL check failed. After a command fails, the program prints that explanation.
     pub last_client: Option<Client>,
 }
 
@@ -299,8 +299,9 @@ impl Runtime {
         self.block_on_erased(work)
     }
 
-    /// Runs `work` to completion. Its result leaves through a local variable, so that tokio sees
-    /// the same type of future whatever `T` is.
+    /// Runs `work` to completion. Tokio's `block_on` is generic, so it would be compiled again for
+    /// each result type `T`, which enlarges the binary. To avoid that, tokio gets a future that
+    /// returns `()`, and the real result is stored in a local variable.
     #[expect(
         clippy::expect_used,
         reason = "tokio returns only when the future is complete"

@@ -20,16 +20,21 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Installs the signal handlers, and must be called inside a tokio runtime. Afterwards, neither
-    /// the caught signals nor unused ones such as SIGALRM terminate the process.
+    /// Installs the signal handlers, and must be called inside a tokio runtime.
+    ///
+    /// Afterwards, SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 do not terminate the
+    /// process. The command receives them from the returned value, so that it can clean up first.
+    /// Signals that mean nothing to Tribune, such as SIGALRM, are ignored, so that they cannot
+    /// prevent the cleanup either.
     pub fn listen() -> Result<Signals, Failure> {
         let catch = |signal: Signal| {
             let stream = unix::signal(SignalKind::from_raw(signal.as_raw()));
             stream.map_err(|error| Failure::text(format!("cannot handle signals: {error}")))
         };
         for signal in UNUSED_SIGNALS {
-            // Tokio keeps the handler after the stream is dropped. We use a handler and not
-            // SIG_IGN, which children would inherit.
+            // Ignore this signal, which would otherwise terminate the process. We do so by
+            // installing a handler whose events nobody reads. Tokio keeps the handler after the
+            // stream is dropped. We do not use `SIG_IGN`, because child processes would inherit it.
             drop(catch(*signal)?);
         }
         let mut streams = Vec::new();

@@ -46,9 +46,10 @@ impl WordRule {
 /// error, because ignoring it could make the command do something that the user did not intend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarmlessWords {
-    /// The command ignores any unexpected positional argument, except for a verb that asks for an
-    /// action. For example, `operator certificates renew` fails, because ignoring `renew` would
-    /// mislead the user.
+    /// The command ignores unexpected positional arguments, so that existing scripts that pass them
+    /// keep working. The verbs in `ACTION_WORDS` are the exception. For example, `operator
+    /// certificates renew` fails, because the user would otherwise think that the certificates had
+    /// been renewed.
     AllButActions,
     /// If one of the listed flags is given, any unexpected positional argument is an error. For
     /// example, a user may type `maint -enable web` and mean `-service=web`. Ignoring `web` would
@@ -137,9 +138,9 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         }
         WordRule::Tolerated(harmless) => {
             if !can_ignore_words(&known_flags, &flags, before_words, harmless) {
-                // Ignoring the unexpected positional arguments might do something that the user did
-                // not intend, so return an error. `require_usage` compares the arguments with the
-                // command's usage line. That line allows none, so the call always fails here.
+                // This command takes no positional arguments, and ignoring the given ones might do
+                // something that the user did not intend. So fail. We call `require_usage` only to
+                // get its standard error message about unexpected arguments.
                 require_usage(command, &flags.words, misplaced_note)?;
             }
             let ignored = std::mem::take(&mut flags.words);
@@ -149,9 +150,12 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
     Ok(CommandLine { flags, warnings })
 }
 
-/// For a command that takes no positional arguments but was given some, returns true if it can
-/// ignore them all and still do what the user meant. `before_words` is the argument right before
-/// the positional ones.
+/// For a command that takes no positional arguments but was given some, returns true if it is safe
+/// to ignore them. That is not the case if, for example, one of them looks like a flag or like an
+/// action such as `delete`.
+///
+/// `before_words` is the argument right before the positional ones. It shows whether the user meant
+/// the first of them as the value of a boolean flag, as in `-wan false`.
 fn can_ignore_words(
     known_flags: &[&Flag],
     flags: &Parsed,
@@ -159,8 +163,9 @@ fn can_ignore_words(
     harmless: HarmlessWords,
 ) -> bool {
     if let Some(is_on) = intended_bool(known_flags, before_words, &flags.words) {
-        // A boolean flag takes no separate value, so `-wan true` and `-wan false` both turn the
-        // flag on. Ignoring `true` does no harm, but ignoring `false` would do the opposite of what
+        // The user has written a value after a boolean flag, as in `-wan false`. The parser has
+        // turned the flag on, and has taken the value for a positional argument. The command may
+        // ignore that argument only if it is `true`. Ignoring `false` would do the opposite of what
         // the user meant.
         return is_on && flags.words.len() == 1;
     }

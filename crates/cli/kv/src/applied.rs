@@ -102,8 +102,8 @@ pub(super) enum Goal {
     Newest,
     /// A node is up to date once it has the KV values that were written at this index.
     Index(u64),
-    /// A node must have the values from the staged rollout with this id. A staged rollout gives new
-    /// values to a few nodes at a time.
+    /// A node is up to date once it has the KV values of the staged rollout with this id. A staged
+    /// rollout gives new values to a few nodes at a time.
     Rollout(u64),
 }
 
@@ -148,8 +148,9 @@ pub(super) fn report_wait(
     let mut nodes = applied.nodes.clone();
     let mut line = summary(&nodes);
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
-    // `age_ms` is the time since a node's status last changed. The node that got the new values
-    // last therefore has the lowest `age_ms`.
+    // Report which node was slowest to apply the KV write that we have waited for. A node's status
+    // changes when it applies the write, and `age_ms` is the time since that change. So the slowest
+    // node has the lowest `age_ms`.
     if let Some(slowest) = current.min_by_key(|node| node.age_ms)
         && let Some(time) = began
             .elapsed()

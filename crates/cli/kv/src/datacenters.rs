@@ -181,8 +181,10 @@ fn wait_for_one(
         let shared = prefix.max(copied.as_str());
         wait_for_copy(home, remote, shared, error, until)?;
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
-        // Each datacenter has its own Raft indexes, so the index of our KV write means nothing in
-        // the remote one. `None` waits for the newest values there instead.
+        // Next, wait until the nodes in the remote datacenter have applied our KV write. We cannot
+        // identify the write by its index, because each datacenter has its own Raft indexes. So
+        // pass `None`, which waits until the nodes have applied whatever values that datacenter
+        // currently stores.
         let written = None;
         let time_left = until.saturating_duration_since(Instant::now());
         let applied = poll_until_settled(console, remote, shared, written, time_left)?;

@@ -136,7 +136,9 @@ async fn write_all(
     mut on_imported: impl FnMut(&str),
 ) -> Result<(), Failure> {
     let mut rest = keys;
-    // The number of keys to try next. It doubles after each success, up to `server_count_max`.
+    // The most keys to put into the next transaction. It is halved when a transaction is refused.
+    // It doubles after each success, up to `server_count_max`, so that one refusal does not slow
+    // down the rest of the import.
     let mut count_max = TXN_OPS_MAX;
     // The number of keys that the server is assumed to accept in one transaction.
     let mut server_count_max = TXN_OPS_MAX;
@@ -245,8 +247,9 @@ async fn write_batch(client: &Client, batch: &[Key]) -> Result<(), Error> {
     }
 }
 
-/// Returns true if every agent accepts the key in a URL path. Other keys are written with a
-/// transaction where possible, because it carries the key in the request body.
+/// Returns true if `key` can safely be sent in a URL path. An agent may reject or alter a key there
+/// if it has, for example, a leading slash or a control character. The import prefers a transaction
+/// for such a key, because a transaction carries the key in the request body.
 fn fits_in_url(key: &str) -> bool {
     let is_usual = |symbol: char| matches!(symbol, ' '..='~') || symbol.is_alphanumeric();
     !key.starts_with(['/', ' ']) && !key.ends_with(' ') && key.chars().all(is_usual)

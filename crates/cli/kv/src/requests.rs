@@ -112,9 +112,10 @@ impl Requests {
     /// Asks the servers to validate a write without making it. Returns `None` if the servers or the
     /// agent are too old to support dry runs.
     ///
-    /// With such old servers, this function makes one check itself. It fails if a staged rollout (a
-    /// `kv push` that reaches the nodes in steps) is in progress for the key. The old servers can
-    /// run rollouts, but would not refuse a write that interferes with one.
+    /// Servers that old also fail to refuse a write that interferes with a staged rollout (a `kv
+    /// push` that reaches the nodes in steps). So in that case this function looks for a running
+    /// rollout of the key itself. If it finds one, it returns an error instead of `None`, which
+    /// stops the command before the real write.
     pub fn dry_run(
         &self,
         (route, key): (&str, &str),

@@ -134,8 +134,9 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
-/// Removes from `diffs` the keys that the dry run did not change, and names them. Those keys are
-/// locked by a session, so the servers skip them.
+/// An undo skips the keys that a session has locked. This removes those keys from `diffs`, the
+/// changes that the user wants to revert, and prints their names. They are the keys that are
+/// missing from `dry_run`, the servers' list of what the undo would change.
 fn leave_out_locked_keys(console: &mut Console, diffs: &mut Vec<KeyDiff>, dry_run: Vec<KeyDiff>) {
     let changed: BTreeSet<_> = dry_run.into_iter().map(|change| change.key).collect();
     let locked = diffs.extract_if(.., |diff| !changed.contains(&diff.key));
@@ -155,8 +156,10 @@ fn show_reverted(console: &mut Console, diffs: &[KeyDiff]) {
     difference::show(console, &reverted, PREVIEW_MAX);
 }
 
-/// Prints the index, author and reason of the last change. It also warns if that change was itself
-/// an undo, or if the history has dropped some of a rapid series of changes.
+/// Prints the index, author and reason of the last change, which the user is about to undo.
+///
+/// It also warns in two cases where the undo may not go back as far as the user expects. The last
+/// change may itself have been an undo, or it may be just one of many writes in quick succession.
 fn describe_last_change(
     console: &mut Console,
     history: &KeyHistory<'_>,
@@ -215,9 +218,12 @@ fn without_history(
     }
     if !keys.is_empty() {
         // We are looking for the keys that cannot be reverted to their state at `index`, because
-        // the servers keep no history for them. `keys` may still include keys that were rewritten
-        // with the same value. Read the keys as they were at `index`, and rule out every key whose
-        // old value the servers can return.
+        // the servers keep no history for them. So far, `keys` has the keys that were written after
+        // `index`, but for which the history shows no difference.
+        //
+        // That is also true of a key that does have a history, and was merely rewritten with the
+        // same value. To remove those, read the keys as they were at `index`. If the servers return
+        // a key, it has a history.
         let earlier = requests.wait(requests.client.kv().list(prefix).option("at", index))?;
         for pair in &earlier {
             keys.remove(&pair.key);

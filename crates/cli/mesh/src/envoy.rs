@@ -126,7 +126,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if let Some(first_word) = flags.words.first()
         && !first_word.starts_with('-')
     {
-        // This always fails, with the usual error for unexpected arguments.
+        // The first positional argument is not an option for Envoy, so reject it. `no_words`
+        // returns the standard error message about unexpected arguments.
         flags.no_words()?;
     }
     let agent = Agent::new(console, flags)?;
@@ -185,8 +186,10 @@ fn unsupported_kind(id: &str, kind: &str) -> Failure {
     }
 }
 
-/// Reads a service from the agent. Decodes the response twice, because `#[serde(flatten)]` would
-/// compile a second decoder for every type in a service.
+/// Reads a service from the agent. The response has the fields of a `NodeService`, plus
+/// `Datacenter`, and we decode it once for each part. A single struct with a `#[serde(flatten)]`
+/// field would be simpler, but would enlarge the binary with a second decoder for every type in a
+/// service.
 fn read_service(agent: &Agent, id: &str) -> Result<LocalService, RequestError> {
     let response = agent.read(
         "/v1/agent/service/",

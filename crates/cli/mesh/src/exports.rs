@@ -188,9 +188,11 @@ struct StoredEntry {
     fields: Opaque,
 }
 
-/// Reads an entry, or starts from an empty one, applies `edit`, and writes it back with
-/// check-and-set. An entry with a field from a later version is refused, so that the field is not
-/// lost.
+/// Reads a configuration entry, or starts from an empty one, applies `edit`, and writes it back
+/// with check-and-set.
+///
+/// Fails if the stored entry has a field that `T` does not know, for example one that a newer
+/// version of Tribune has added. Writing the entry back would drop that field.
 fn update_entry<T>(agent: &Agent, name: &str, edit: impl FnOnce(&mut T)) -> Result<(), Failure>
 where
     T: EntryKind + Serialize + DeserializeOwned,

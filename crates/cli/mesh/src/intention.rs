@@ -140,7 +140,8 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         };
         let result = match &old {
             None => agent.write("POST", (INTENTIONS, NO_SEGMENT), &[], new),
-            // An existing intention without an id can be selected only by its two services.
+            // An intention has no id unless it was created through the older, id-based API. Without
+            // an id, we must address it by its source and destination.
             Some(Lenient(old)) if old.id.is_empty() => {
                 agent.write("PUT", (EXACT, NO_SEGMENT), &pair, new)
             }

@@ -133,8 +133,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let follow_agent = stream::follow(agent.client.clone(), name, update_sender);
         let outcome = tokio::select! {
             why = follow_agent => Err(failed("Error starting the proxy")(why)),
-            // Polling `proxy` runs it. Outside an agent, it does not end while `update_sender`
-            // exists, so every shutdown goes through one of the other branches.
+            // `proxy` is a future that serves traffic, and must be polled here to make progress. It
+            // completes only after the channel that brings it configuration updates is closed. The
+            // branch above keeps that channel open, so this branch is not expected to finish first.
             () = &mut proxy => return Ok(()),
             () = exit_signals.next() => Ok(()),
         };

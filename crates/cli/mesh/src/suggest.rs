@@ -114,8 +114,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns true if the pair's calls are allowed only by the default policy or by the intention
-/// `* => *`.
+/// `pair` describes the calls from one service to another. Returns true if those calls need an
+/// intention of their own in order to keep working under a default policy of "deny". That is the
+/// case if the calls are made or configured, but only the default policy or the intention `* => *`
+/// allows them.
 fn needs_intention(pair: &TrafficPair) -> bool {
     let has_only_catch_all = pair.intention.is_empty() || pair.intention == "* => *";
     let is_in_use = pair.is_observed || pair.is_declared;

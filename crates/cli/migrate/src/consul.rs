@@ -117,8 +117,9 @@ impl Member {
         self.status == LEFT
     }
 
-    /// Whether the member runs Tribune. In the member list of a Consul agent, the `build` tag of
-    /// Tribune's agents ends with `:tribune`.
+    /// Whether the member runs Tribune, which shows in a `build` tag that ends with `:tribune`. The
+    /// member must come from the member list of a Consul agent, which reports the gossip tags
+    /// unchanged.
     pub fn has_tribune_tag(&self) -> bool {
         self.tags
             .get("build")
@@ -226,9 +227,12 @@ pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
         .map(drop)
 }
 
-/// Adds a harmless entry to Consul's log, because Consul refuses to take a snapshot while the last
-/// entry is a change of its Raft membership. The entry deletes a key only if its index is 1, which
-/// is true of no key. An error is ignored, since the snapshot request then reports the cause.
+/// Adds a harmless entry to Consul's Raft log, because Consul refuses to take a snapshot while the
+/// last entry is a change of its Raft membership. The entry is a check-and-set deletion that never
+/// matches, since no key has the modify index 1.
+///
+/// An error is ignored. If Consul has a real problem, the caller's request for the snapshot fails
+/// too, and reports that problem.
 pub(crate) async fn allow_snapshot(client: &Client) {
     let _ = client
         .delete("/v1/kv/tribune-migrate")
@@ -285,8 +289,9 @@ pub(crate) async fn change_key(
 /// Sends a keyring request, and retries it after a 500. The agent asks all members by gossip, and
 /// fails if one reply happens to get lost. Every keyring operation is safe to repeat.
 async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<Value, Error> {
-    // When listing the gossip keys, do not query the WAN pool, because it takes a long time to
-    // notice servers that the migration has stopped. Only the `GET` request accepts `local-only`.
+    // When listing the gossip keys, leave out the WAN pool. It may still list servers that the
+    // migration has stopped as alive, and the request would fail because those servers do not
+    // reply. Only the `GET` request accepts `local-only`.
     let mut params = Vec::new();
     if method == "GET" {
         params.push(("local-only", "true"));

@@ -42,12 +42,13 @@ const FAILURE: &str = "failure";
 pub(crate) enum Replies {
     /// The number of pool members that answered the keyring query with a list of their gossip keys.
     WithKeys(usize),
-    /// The number of pool members that answered the keyring query with an error. If gossip is not
-    /// encrypted, every reply is an error, because there are no keys to list. Such a reply still
-    /// shows that the member can reach the server that sent the query.
+    /// To count the pool members that can reach a server, we have that server ask every member for
+    /// its gossip keys. This is the number of members that replied with an error. If gossip is not
+    /// encrypted, all replies are errors, because there are no keys to list. An error still shows
+    /// that the member can reach the server.
     ///
-    /// The count is useless if that server runs Tribune without encryption, because the server then
-    /// asks no other member.
+    /// A Tribune server without encryption does not ask the other members at all, so its count says
+    /// nothing about them.
     Failures(usize),
 }
 
@@ -61,9 +62,11 @@ impl Replies {
     fn attempts_max(self) -> usize {
         match self {
             Replies::WithKeys(_) => ATTEMPTS_MAX,
-            // The members have answered the keyring query with errors, which usually means that
-            // gossip is not encrypted. Older versions of Tribune do not pass the query on to other
-            // members in that case, so it takes more attempts to reach everyone.
+            // We count the members that can reach a server by having it send a gossip query for
+            // their encryption keys. The members have replied with errors, which usually means that
+            // gossip is not encrypted. Older versions of Tribune then do not relay the query, so it
+            // may miss some members. Gossip picks its recipients at random, so more attempts reach
+            // more of them.
             Replies::Failures(_) => UNENCRYPTED_ATTEMPTS_MAX,
         }
     }
@@ -82,26 +85,31 @@ struct Answer {
 /// members.
 #[derive(Default)]
 struct Tally {
-    /// We ask all pool members for their gossip keys several times. This is the highest number of
-    /// replies that a single one of those attempts has received.
+    /// To count the pool members that can reach a server, we have it query all of them. Packets can
+    /// get lost, so the query is repeated. This is the highest number of replies to any one
+    /// attempt, so at least this many members can reach the server.
     count_max: usize,
-    /// The names of the pool members that have answered one of our keyring queries with the error
-    /// `EMPTY_KEYRING`. That error still proves that the member can reach the server. Members that
-    /// answered successfully cannot be listed here, because the server's response only counts them.
+    /// To test which pool members can reach a server, we have it ask them for their gossip keys,
+    /// because every member replies directly to that server. These are the names of the members
+    /// that have replied with the error `EMPTY_KEYRING`, which is as good as any other reply. The
+    /// server's response does not name the members that replied without an error.
     names: BTreeSet<String>,
 }
 
 impl Tally {
-    /// We count the pool members that can reach a server by having the server query all of them
-    /// several times. This adds the replies to one such query, and returns how many different
-    /// members have replied so far. The result is a lower bound, because the server does not name
-    /// every member that replies.
+    /// We count the pool members that can reach a server by having the server query all of them.
+    /// Packets can get lost, so the query is repeated. This adds the replies to one attempt, and
+    /// returns how many different members have replied so far.
+    ///
+    /// The result is a lower bound. The server's response only counts the successful replies,
+    /// without names, so we cannot tell whether two attempts reached the same members.
     fn add(&mut self, answer: Answer) -> Replies {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
         let count = self.count_max.max(self.names.len());
-        // Keep the kind of the latest replies. The caller uses it to tell whether gossip is
-        // encrypted, which determines how often the query is repeated.
+        // Return the total in the same variant as the latest attempt. The variant says whether the
+        // members replied with their gossip keys or with errors. Errors usually mean that gossip is
+        // not encrypted, and the caller then needs more attempts to reach all members.
         match answer.replies {
             Replies::WithKeys(_) => Replies::WithKeys(count),
             Replies::Failures(_) => Replies::Failures(count),

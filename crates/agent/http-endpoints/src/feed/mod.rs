@@ -31,7 +31,8 @@ const TYPE_EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// A batch of changes up to this size is encoded once, and all clients that stream it share the
-/// bytes. A larger batch is encoded for each client, one part at a time.
+/// bytes. A larger batch is encoded in small parts while it is sent, separately for each client, so
+/// that its whole encoding need not stay in memory.
 const SHARED_BYTES_MAX: usize = 16 << 10;
 /// While a batch of changes is being sent to a client, its size counts against the memory budget
 /// for responses. A batch that is larger than this counts as only this many bytes. That is safe
@@ -109,18 +110,20 @@ struct Feed {
     filters: Option<Box<Filters>>,
     reader: Reader,
     sending: Option<Sending>,
-    /// When the client is next told its position in the feed.
+    /// When to send the next `bookmark` event. This periodic event tells the client how far it has
+    /// read in the stream of changes.
     bookmark_at: Instant,
-    /// While these guards exist, the agent reports the client as watching the stream's KV keys.
+    /// While these guards exist, the agent lists this client as a watcher of the KV keys that it
+    /// streams. Operators see the watchers in the output of `tribune kv applied`.
     _listening: Vec<Listening>,
 }
 
-/// The subscription from which an HTTP stream gets its changes.
+/// The subscription from which an HTTP stream gets its changes. It starts as `New`, and becomes
+/// `Joined` when the connection first asks for data.
 ///
-/// The HTTP handler only creates `New`. The connection's task subscribes when it first asks for
-/// data, which turns the value into `Joined`. The reason is that subscribing may spawn a background
-/// task that several streams share. The handler runs on a separate runtime for slow work, where
-/// that task could be held up by slow requests.
+/// The HTTP handler does not subscribe itself, because it runs on a tokio runtime that is reserved
+/// for slow requests. Subscribing may spawn a background task that several streams share. On that
+/// runtime, slow requests could delay the background task.
 enum Reader {
     New(FeedQuery, Caller, ReaderStart),
     Joined(FeedReader),
@@ -172,8 +175,7 @@ impl Feed {
         }
     }
 
-    /// Prepares a batch of changes for this client, and stores it in `self.sending`. Other clients
-    /// that stream the same data may hold the same batch.
+    /// Prepares a batch of changes for this client, and stores it in `self.sending`.
     async fn start_sending(&mut self, shared: Rows<Batch>) -> Result<(), HttpError> {
         let batch_bytes = shared.rows().map(Row::bytes).sum::<usize>();
         let values = self.values;
@@ -249,7 +251,8 @@ impl Feed {
     }
 }
 
-/// Encodes all events of a batch that contains no snapshot.
+/// Encodes a batch of changes as server-sent events, all in one buffer. `batch.snapshot`, which can
+/// hold a full copy of the watched data, must be `None`.
 fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
     let mut encoded = Vec::new();
     let mut next = 0;

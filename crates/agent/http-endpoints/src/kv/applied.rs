@@ -74,12 +74,13 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
             .await
         {
             // The HTTP client wrote some KV keys at `index`, and asks which nodes have applied that
-            // write. `goal` is the version of the keys that a node must have for the answer to be
-            // yes.
+            // write. Each node reports the index at which it last read the keys. `goal` says which
+            // of those indexes count.
             //
-            // `intact_count` says how many of the client's keys have not been overwritten since. If
-            // all are intact, every version from `index` on contains the client's values. Otherwise
-            // a later version may lack them, so only the version at `index` will do.
+            // `intact_count` is the number of the client's keys that nobody has overwritten so far.
+            // If that is all of them, a node that has read at `index` or later has the client's
+            // values. Otherwise a later read may have returned another writer's values, so only a
+            // read at exactly `index` counts.
             Ok(intact_count) => {
                 let written = Written {
                     index,

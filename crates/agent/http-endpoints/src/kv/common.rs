@@ -25,8 +25,9 @@ const EARLIER_VERSION: &str = "a server runs an older version: upgrade all serve
 const UPGRADE_WAIT_MAX: Duration = Duration::from_secs(5);
 const UPGRADE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns the key or prefix that a write targets. Fails if the setting `block_endpoints` blocks
-/// the same key under `/v1/kv/`.
+/// Returns the key or prefix that a write, such as an undo, targets. Fails if the setting
+/// `block_endpoints` blocks `/v1/kv/<key>`. These writes have URL paths of their own, so they would
+/// otherwise bypass that setting.
 pub(super) fn allowed_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
     let target = target(call);
     refuse_blocked(api, &target.key.to_string())?;

@@ -209,8 +209,9 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // First add the names of the reverted keys to the audit log, if there is one.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
-        // An undo skips keys that a session has locked, so list the locked keys in the HTTP
-        // response.
+        // The undo has skipped any keys that a session has locked, but its result does not name
+        // them. To tell the client which keys were skipped, ask the servers which keys under the
+        // prefix are locked.
         locked_keys =
             held::names(&held::rows(&api, &target.key, common::read_before(&write)).await);
     }

@@ -75,8 +75,9 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         )
     };
 
-    // For a blocking query, wait until something changes. The results of these reads are discarded,
-    // and the data is read again below.
+    // If the client has sent a blocking query, first wait until its response may have changed. The
+    // reads in this block serve only to end that wait. Only one of them completes, so all data for
+    // the response is read afresh below.
     if let Some(wait) = requested.wait {
         let steps_changed = async {
             let result = read_steps(Some(Wait {
@@ -107,19 +108,22 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     );
     let (steps_index, steps) = match steps_result {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
-        // Continue without the staged rollouts (KV writes that reach the nodes in steps). That is
-        // safe, because a rollout's values enter the ordinary KV store only once every node may use
-        // them.
+        // We could not find out whether a staged rollout is giving this node new KV values ahead of
+        // other nodes. Respond with only the values in the KV store. Those are safe for any node,
+        // because a rollout writes its values to the store only once all nodes may use them.
         Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => {
             (Index(0), NodeSteps::default())
         }
         Err(error) => return Err(error.into()),
     };
 
-    // This node may have received new values early, in a rollout that has since written them to the
-    // KV store at `keys_index_min`. Reading the store at a lower index would take the node back to
-    // the old values, so wait until the keys have reached that index. A `Wait` blocks until its
-    // index is exceeded, so subtract 1.
+    // A staged rollout gives new KV values to a few nodes first, and writes them to the KV store at
+    // its end. This node may already use the values of a rollout that ended at the index
+    // `keys_index_min`.
+    //
+    // The read below is a stale read, so it may lag behind that index, and would then take the node
+    // back to the old values. So wait until the keys have reached that index. A `Wait` blocks until
+    // its index is exceeded, so subtract 1.
     let index = Index(steps.keys_index_min.0.saturating_sub(1));
     let stored_rows = read_keys(Some(Wait {
         index,
@@ -134,9 +138,10 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         // Send the client the id of the cluster that the keys were read from, so that it can notice
         // when the cluster has been rebuilt.
         //
-        // `proof` is the result of a separate query for that id. The cluster could have been
-        // rebuilt between that query and the one for the keys, so `proof.of` checks that the two
-        // results match. If they do not, or if the query has failed, send an empty id.
+        // The id comes from a separate query, whose result is `proof`. The cluster could have been
+        // rebuilt between that query and the one for the keys. To detect that, `proof` also names
+        // the first key under the prefix, and `proof.of` compares it with the first key in
+        // `stored_rows`. If they differ, or if the query has failed, send an empty id.
         proof => Some(
             proof
                 .map(|proof| proof.of(&stored_rows))

@@ -53,7 +53,7 @@ const NO_NODE: &str = "no running node matches and applies these keys: see `trib
 const ALL_CRITICAL: &str = "already have a critical check, so a step would prove nothing. Repair \
                             one, or push without steps";
 
-/// A parsed request to write many keys at one index. A dry run of such a write uses this type too.
+/// A parsed request to write many keys atomically. A dry run of such a write uses this type too.
 struct Push {
     prefix: Key,
     edits: Vec<Edit>,
@@ -223,7 +223,8 @@ fn validate_edit(api: &Api, edit: KeyEdit) -> Result<Edit, HttpError> {
     }
     common::refuse_blocked(api, &key)?;
 
-    // A key with an invalid name may still be deleted.
+    // Validate the key's name only for a write. A key that was stored through another endpoint may
+    // break these rules, and it must be possible to delete that key.
     if !delete {
         if let Some(complaint) = super::key_complaint(name) {
             return Err(HttpError::bad(format!("{key:?}: {complaint}")));
@@ -306,8 +307,10 @@ impl Steps {
             "percent must be a list of at most 20 increasing numbers up to 100, such as 10,50,100";
         let mut percents =
             parse_percents(percent.unwrap_or("100")).ok_or(HttpError::bad(message))?;
-        // Every rollout ends with an implicit step that reaches all nodes. Unless `to` selects a
-        // subset of the nodes, a step of 100 percent would duplicate that one.
+        // A staged rollout gives new KV values to a growing percentage of the nodes, and always
+        // ends with an extra step that reaches all nodes. Without a node filter, a step of 100
+        // percent would duplicate that extra step, so remove it. With a filter, the step stays,
+        // because it covers only the matching nodes.
         if filter.is_none() {
             percents.retain(|percent| *percent < 100);
         }

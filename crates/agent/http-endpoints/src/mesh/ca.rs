@@ -111,8 +111,9 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     options::own_datacenter(&call.params, &api.config)?;
     api.mesh().require_enabled()?;
     // A client may read the CA configuration and send it back, but must not change its `State`
-    // field. Consul's built-in CA fills that field with a copy of the setting `test_state`. So
-    // compare `State` with that setting to detect a change.
+    // field. When the configuration is read, `State` is just a copy of the key `test_state` in
+    // `Config`, if there is such a key. So `State` is unchanged if it still equals that key's
+    // value.
     let test_state = request
         .config
         .as_ref()

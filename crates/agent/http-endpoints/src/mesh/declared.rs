@@ -141,11 +141,12 @@ impl Declarations<'_> {
                 let is_rerouted = service.is_some_and(|selected| {
                     // The API client has asked about `selected`, a service in the local datacenter.
                     // Test whether this proxy tries to call `selected`, but routing rules send the
-                    // call to a different service.
+                    // call elsewhere.
                     //
-                    // Comparing names is not enough if the call goes to another datacenter, which
-                    // may have its own service of that name. In that case, also check that the
-                    // proxy's upstream names the local datacenter.
+                    // If the call ends up in another datacenter, there are two possibilities.
+                    // Either routing rules have redirected it from the local service, or the
+                    // proxy's upstream asks for a remote service of the same name. Only the first
+                    // counts, so `asks_locally` checks the upstream's datacenter.
                     let asks_here = is_local || asks_locally(&proxy, selected, self.datacenter);
                     let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
                     asks_here && asks_for_selected && !pair.leads_to(selected)

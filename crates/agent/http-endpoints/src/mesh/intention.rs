@@ -186,7 +186,9 @@ async fn change(
     id: &str,
 ) -> Result<Reply, HttpError> {
     require_enabled(api)?;
-    // Only an intention with a legacy id has timestamps.
+    // Consul's older intention API addresses an intention by an id, and the newer one by its source
+    // and destination. Only intentions that are written by id get a creation time and an update
+    // time.
     let now = if id.is_empty() {
         String::new()
     } else {

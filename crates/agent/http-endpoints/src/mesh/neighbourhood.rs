@@ -87,9 +87,10 @@ impl CatalogPart {
 /// Returns true if `error` may mean that a server runs an older version of Tribune, which does not
 /// know the query that was sent.
 ///
-/// `error.unsupported` is set for an unknown query, and also for `AnswerTooLong`. Both count here.
-/// If a follower forwards the query to an older leader, the leader sends no result, and the
-/// follower wrongly concludes that the result was too long to send.
+/// `error.unsupported` is set for the errors `UnknownRequest` and `AnswerTooLong`. The second one
+/// counts too, because it is ambiguous. A follower that forwards a query gets the same empty reply
+/// whether the result is too long or the leader does not know the query. The follower may report
+/// either case as `AnswerTooLong`.
 fn may_be_earlier_server(error: &HttpError) -> bool {
     error.unsupported.is_some()
 }

@@ -117,7 +117,9 @@ fn summaries_of(names: &[&str], catalog: &[Instance], datacenter: &str) -> Vec<S
         .cloned()
         .collect();
     let mut found = summaries(&instances, datacenter);
-    // Drop the summaries of the sidecars themselves.
+    // `found` has one summary for each service name in `instances`. The sidecar proxies in
+    // `instances` have service names of their own, and so have summaries too. Keep only the
+    // summaries of the services that the caller has asked for.
     found.retain(|summary| names.contains(&summary.name.to_lowercase()));
     found
 }

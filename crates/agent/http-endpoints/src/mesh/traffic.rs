@@ -121,8 +121,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
 
     // Proxies and the leader keep statistics for a limited number of (caller, destination) pairs,
-    // and count all further calls under a wildcard name. Remove those entries, and mark their
-    // destinations as incomplete. Such a destination can itself be the wildcard.
+    // and count all further calls under the name `*`. Remove those entries, and tell the client
+    // that their destinations have more callers than the response lists. If the destination is `*`
+    // too, the client must assume this of every service.
     let uncounted =
         pairs.remove_if(|pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
     let incomplete: Vec<_> = uncounted.map(|(pair, _)| pair.destination).collect();

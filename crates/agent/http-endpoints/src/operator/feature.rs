@@ -128,8 +128,9 @@ async fn read_gates(
     Ok((api.meta(gates.shared(), options), gates.clone()))
 }
 
-/// Describes a feature gate and its state. Every gate is `eligible`, because a cluster has gates
-/// only once all of its servers support them.
+/// Describes a feature gate and its state. The field `eligible` says whether all servers are new
+/// enough to support the feature. It is always true, because a cluster has gates only once all of
+/// its servers support them.
 fn describe(name: &str, gates: &FeatureGates) -> FeatureGate {
     let setting = gates.gates.get(name);
     let is_enabled = setting.is_some_and(|setting| setting.is_enabled);

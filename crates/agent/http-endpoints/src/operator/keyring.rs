@@ -203,12 +203,13 @@ async fn obstacles(
     if obstacles.is_empty() || listed.report.is_err() {
         return Ok(obstacles);
     }
-    // Before changing the gossip keys, we have listed the keys in a remote datacenter. `obstacles`
-    // says why the change would fail on some agents there, for example because they lack the key to
-    // switch to. Returning the obstacles cancels the change.
+    // Before changing the gossip keys in all datacenters, we have listed the keys in a remote one.
+    // `obstacles` says why the change would fail on some agents there, for example because they
+    // lack the key to switch to. Returning any obstacle cancels the change everywhere.
     //
-    // Return them only if the caller's token has `keyring:write` in that datacenter. Without that
-    // permission, the change will not be applied there anyway.
+    // But if the caller's token lacks `keyring:write` in the remote datacenter, the change skips
+    // that datacenter, whose agents simply keep their old keys. Their obstacles are then
+    // irrelevant, so return none.
     let permissions = remote_api
         .cluster
         .permissions(caller.clone(), Consistency::Stale)
@@ -239,9 +240,10 @@ async fn cut_off_servers(
     let CallOutcome::Links(tests) = local_api.cluster.call(call, Caller::Anonymous).await? else {
         return Err(ClusterError::UnknownRequest.into());
     };
-    // Gossip considers the servers in `failed` dead, but they may just be unreachable on their WAN
-    // gossip port. The `Link::Key` test connects to a server's RPC port instead, and authenticates
-    // with the gossip encryption key. If that succeeds, the server is running.
+    // Gossip considers the servers in `failed` dead. If one of them is in fact running, and only
+    // its WAN gossip port is unreachable, it would miss the change of the gossip keys. To find such
+    // servers, look at the results of the `Link::Key` test, which connects to a server's RPC port
+    // instead.
     let reached: Vec<_> = tests
         .iter()
         .filter(|test| test.link == Link::Key && test.state == LinkState::Ok)
@@ -327,9 +329,11 @@ async fn carry_out(
     Ok(outcomes)
 }
 
-/// Carries out a keyring request in another datacenter. Returns `None` if that datacenter rejects
-/// the caller's ACL token. The operator must then send the request to that datacenter separately.
-/// The result is also `None` if the answer contains no report of a gossip pool.
+/// Carries out a keyring request in another datacenter, and returns the result for that
+/// datacenter's LAN gossip pool. Returns `None` if the response contains no such result.
+///
+/// Also returns `None` if that datacenter rejects the caller's ACL token. The operator must then
+/// repeat the request there, with a token that is valid in that datacenter.
 async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Option<PoolOutcome> {
     let datacenter = api.config.node.datacenter.clone();
     let call = ServerCall::Keyring(KeyringRequest {

@@ -92,7 +92,8 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             ));
         }
     };
-    // Both errors of `read_archive` are passed on: a busy agent, and an invalid archive.
+    // `read_archive` returns a nested `Result`. The outer one fails if too many restores are in
+    // progress, and the inner one if the uploaded archive is invalid.
     let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await??;
     let mut locked_keys = Vec::new();
     if let RestoreScope::Keys(prefix) = scope {
@@ -189,10 +190,14 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         RestoreScope::Keys(prefix) => Some(prefix.to_string()),
         _ => None,
     };
-    // After a full restore, the cluster's indexes continue above this one.
+    // With the query parameter `above=INDEX`, the client asks that all writes after a full restore
+    // get a higher index than `INDEX`. A migration from Consul uses this, so that the indexes that
+    // applications see do not go backwards.
     let above = call.params.find("above").map_or(Ok(0), str::parse);
     let above = above.map_err(|_| HttpError::bad("the parameter above must be an index"))?;
-    // A migration from Consul sets `standby`, the mode in which a cluster accepts only restores.
+    // The `migrate` command adds the query parameter `standby` when it restores Consul's data. The
+    // restore is then refused unless the cluster is in standby, the mode in which it accepts no
+    // writes other than restores.
     let is_migration = call.params.is_on("standby");
 
     let read = read_archive(&api, call.body, scope).await?;

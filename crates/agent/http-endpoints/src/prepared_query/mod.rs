@@ -75,7 +75,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         effective: Some(options.read.consistency),
         ..api.meta(rows.shared(), &options)
     };
-    // `list` sorts by the first item of each pair. With `()` there, the rows keep their order.
+    // `AnswerMemory::list` below expects `(sort_key, item)` pairs. Use `()` as the sort key, so
+    // that the prepared queries stay in their current order.
     let queries = rows
         .as_ref()
         .map_err(refused)?

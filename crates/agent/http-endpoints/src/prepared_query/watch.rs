@@ -114,7 +114,8 @@ async fn wait_for_change(
         }
     };
     let wait = Wait {
-        // A query with the index 0 would not block.
+        // We want to wait for a change, but a blocking query with the index 0 returns at once. So
+        // use an index of at least 1.
         index: index.max(Index(1)),
         max: QUIET_TIME_MAX,
     };

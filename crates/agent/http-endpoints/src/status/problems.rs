@@ -121,7 +121,9 @@ async fn without_answer(
     audience: Audience,
     error: ClusterError,
 ) -> Result<Diagnosis, ClusterError> {
-    // Here, `LeadershipLost` means that the connection broke after the call was sent.
+    // Two errors mean that no server has answered our request for a diagnosis: `NoLeader`, and
+    // `LeadershipLost`, which is also returned if the connection breaks after the request was sent.
+    // Any other error goes back to the caller.
     if !matches!(error, ClusterError::NoLeader | ClusterError::LeadershipLost) {
         return Err(error);
     }
@@ -173,9 +175,12 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
     Ok(rows)
 }
 
-/// Returns the facts about this agent that a server needs in order to decide which problems to show
-/// it. They say whether the request is for another datacenter, and which data the `block_endpoints`
-/// setting hides.
+/// Returns what a server must know about this agent in order to answer `/v1/status/problems` for
+/// it.
+///
+/// The server must not reveal data that this agent's `block_endpoints` setting hides. And if this
+/// agent is in another datacenter than the server, the commands that the server suggests to the
+/// operator must name the server's datacenter.
 fn audience(api: &Api) -> Audience {
     let blocks_any = |paths: &[&str]| {
         paths

@@ -18,7 +18,9 @@ use super::{HangUp, Service};
 use crate::memory::Transfer;
 use crate::reply::{Reply, ReplyBody, TYPE_TEXT};
 
-/// A guard that marks the client as waiting for its response until a streamed body is dropped.
+/// A guard that lives as long as a streamed response body. A client may shut down its sending side
+/// of the connection and go on reading. While this guard exists, the server keeps such a connection
+/// open, so that the client gets the whole body.
 struct OpenStream(Arc<Transfer>);
 
 /// Passes a valid request to `service`, and refuses an invalid one.

@@ -149,8 +149,10 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Serves one accepted connection, unless it exceeds a limit.
-    /// The refusal and the TLS handshake are boxed, to keep an idle connection's future small.
+    /// Serves one accepted connection, unless it exceeds a limit on connections.
+    ///
+    /// The futures for `refuse` and for the TLS handshake are boxed. Otherwise they would enlarge
+    /// this function's future, which stays in memory for as long as the connection is open.
     pub async fn connection(self: Arc<Self>, socket: Socket, tls: Option<Tls>, client: SocketAddr) {
         let per_client_max = self.service.connections_per_client_max();
         let _slot = match self

@@ -14,9 +14,9 @@ pub(super) struct Changes {
     /// The instances to remove from the catalog. They were registered from this Kubernetes cluster,
     /// but no longer match any of its synced services.
     pub removals: Vec<Change>,
-    /// One problem for each leftover catalog instance that this sync must not remove. These
-    /// instances came from another Kubernetes cluster, or from a namespace that this sync is not
-    /// configured to watch.
+    /// Warnings about catalog instances that match no service in this Kubernetes cluster, and so
+    /// may be out of date. This sync must not remove them, because they were registered from
+    /// another Kubernetes cluster, or from a namespace that this sync does not watch.
     pub problems: Vec<Problem>,
 }
 

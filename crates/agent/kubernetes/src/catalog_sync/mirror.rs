@@ -59,8 +59,9 @@ impl<'a, T: Object> Mirror<'a, T> {
     /// first needed when the catalog sync is already running, so that a missing permission does not
     /// stop the sync.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
-        // In the state `Progress::Starting`, `follow_from` gives up if the Kubernetes API server
-        // rejects a request. This method must never give up, so begin in a different state.
+        // If the Kubernetes API server denies a request, `follow_from` gives up in the state
+        // `Starting`, but retries in any other state. We want it to retry, so start in `Failing`.
+        // The string is the last error that was logged, and there is none yet.
         let progress = Progress::Failing(String::new());
         self.follow_from(kubernetes, progress).await
     }
@@ -154,9 +155,11 @@ impl<'a, T: Object> Mirror<'a, T> {
     }
 }
 
-/// Whether listing and watching the Kubernetes objects works, as last reported in the log. It is
-/// remembered so that the same message is not logged repeatedly.
-/// A misconfiguration is fatal only while this is still `Starting`.
+/// Whether listing and watching the Kubernetes objects works. This is remembered for two reasons.
+///
+/// First, it keeps the same message from being logged repeatedly. Second, an error such as a
+/// missing permission ends the sync only in the state `Starting`, where it points to a mistake in
+/// the setup. In the other states, the request is retried.
 #[derive(PartialEq)]
 enum Progress {
     Starting,

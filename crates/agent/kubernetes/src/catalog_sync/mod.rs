@@ -65,8 +65,9 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
     /// The user has not chosen which addresses to register, so the addresses of the pods are used.
-    /// A warning is logged for each service for which Consul's Kubernetes sync would use other
-    /// addresses.
+    /// Someone who comes from Consul's Kubernetes sync may expect a service's external addresses
+    /// instead, such as that of its load balancer. So a warning is logged for each service where
+    /// that makes a difference.
     Unset,
     Pods,
     /// As in Consul's sync, a service that has external IPs, a load balancer or node ports is
@@ -163,8 +164,11 @@ impl<'a> Namespace<'a> {
     }
 }
 
-/// Mirrors the Kubernetes nodes. Reading them requires a cluster-wide permission, so the sync tries
-/// only when a service first needs them. If that is refused, the other services are still synced.
+/// An in-memory copy of the Kubernetes nodes. Their addresses are needed to register a service of
+/// type `NodePort`.
+///
+/// Reading the nodes requires a cluster-wide permission, so the sync does not try until a service
+/// needs them. If Kubernetes refuses, the other services are still synced.
 struct Nodes<'a> {
     mirror: Mirror<'a, Node>,
     /// Notified when a service needs the addresses of the nodes.

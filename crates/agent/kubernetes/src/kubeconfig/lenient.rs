@@ -47,8 +47,10 @@ fn prune(
     if fits(node.clone()) {
         return true;
     }
-    // `node` cannot be decoded. If an empty list or object can be decoded in its place, then `node`
-    // itself has the right type, so look for the wrong type among its items or fields.
+    // `node` is a part of a kubeconfig that cannot be deserialized, because some value in it has
+    // the wrong type. We want to remove only that value. If an empty list or object would be
+    // accepted in place of `node`, the bad value must be one of its items or fields, so recurse
+    // into those. Otherwise `node` itself is the bad value.
     match node {
         Value::Array(items) if fits(Value::Array(Vec::new())) => {
             let item_fits = |candidate: Value| fits(json!([candidate]));

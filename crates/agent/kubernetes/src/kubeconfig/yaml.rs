@@ -152,7 +152,8 @@ impl Anchors {
     }
 }
 
-/// Parses the first YAML document into a JSON tree, which the decoder can read.
+/// Parses the first YAML document in `text` into a JSON tree, from which serde can then deserialize
+/// the kubeconfig.
 fn parse(text: &str) -> Result<Value, ConfigError> {
     // The lists and maps around the current position, the innermost one last.
     let mut open: Vec<Collection> = Vec::new();

@@ -202,7 +202,8 @@ impl LanPool {
         let join = |agent| {
             let answered = move |names: Vec<NodeName>| {
                 let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
-                // A join reports no names if the address leads to this agent itself.
+                // `names` lists the other agents that answered at this `retry_join` address. It is
+                // empty if the address leads to this agent itself.
                 let is_this_agent = names.is_empty();
                 if is_this_agent {
                     let was_listed = others.remove(agent);
@@ -240,8 +241,8 @@ impl LanPool {
             pending::<()>().await;
         };
         tokio::select! {
-            // `rejoins` never ends, so this first branch never completes. The `select!` therefore
-            // ends only when `give_up` completes.
+            // This branch is here only to keep the attempts to join the pool running. It never
+            // completes, so the `select!` ends only when `give_up` does.
             _ = async { tokio::join!(joins, rejoins) } => {}
             () = give_up => {}
         }
@@ -279,8 +280,9 @@ impl LanPool {
         self.gossip.is_some()
     }
 
-    /// Subscribes to the names of the agents that answer a join from now on, whether `retry_join`
-    /// or an operator started it.
+    /// Returns a channel that receives a node name each time this agent joins the gossip pool
+    /// through another agent. The name is that of the other agent. Both `retry_join` and an
+    /// operator's `join` command cause such joins.
     pub fn found(&self) -> broadcast::Receiver<NodeName> {
         self.found.subscribe()
     }
@@ -435,7 +437,8 @@ impl LanPool {
     }
 
     /// Marks a failed member as having left, and removes it from the member list if `prune` is set.
-    /// A member that is still alive rejoins.
+    /// If the member is in fact still running, it refutes the message, and so becomes an alive
+    /// member again.
     ///
     /// # Errors
     /// If this agent has left the pool.

@@ -66,7 +66,8 @@ struct Change {
     reason: &'static str,
 }
 
-/// The writes that make up the history of the keys, oldest first.
+/// The KV writes that the demo makes, in order. Some keys are written more than once, so that the
+/// web UI has a history of changes to show.
 const CHANGES: [Change; 5] = [
     Change {
         key: "web/greeting",

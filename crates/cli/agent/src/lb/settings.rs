@@ -323,7 +323,8 @@ fn value_of(flag: &Flag, flags: &Parsed) -> Option<Value> {
     let text = flags.text(flag.name)?;
     Some(match (flag.kind, flag.name) {
         (_, "allowed-host") => hosts_by_service(flags.list(flag.name)),
-        // Text that is not a number is passed on, so that the block's parser reports it.
+        // `-trace-sample` takes a number. If its text is not one, keep it as a string. The flags
+        // are later parsed like a configuration file, and that parser reports the error.
         (_, "trace-sample") => text
             .parse::<f64>()
             .map_or_else(|_| text.into(), Value::from),

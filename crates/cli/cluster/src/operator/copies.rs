@@ -91,8 +91,8 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 /// Resolves the differences between a datacenter's replicated data and the datacenter that the data
-/// comes from. `keep` says which of the two datacenters is right. The other one takes over its
-/// version.
+/// comes from. `keep` says which of the two datacenters has the right data. The differing rows in
+/// the other datacenter are overwritten with that data.
 fn settle(console: &mut Console, flags: &Parsed, keep: Side) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
@@ -134,11 +134,9 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let failure = "Error listing the differences";
     let mut by_datacenter = Vec::<Differences>::new();
-    // Collects the lines of the error message that the command ends with. A line reports that
-    // replication has stopped or that a request has failed, or gives advice.
-    //
-    // The command fails if there is at least one line. Its exit code is `EXIT_FINDINGS` only if
-    // some replicated data differs from the data in the datacenter that it came from.
+    // Collects a line of text for each problem, such as replication that has stopped, a datacenter
+    // that cannot be asked, or data that differs between datacenters. If there are any, the command
+    // fails and prints them as its error message.
     let mut problems = Vec::new();
     let datacenters = match flags.given("datacenter") {
         Some(name) => vec![name.to_owned()],
@@ -291,7 +289,10 @@ fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let report: Promotion = decode(console.wait(request, failure)?, failure)?;
     show(console, as_json, &report, promotion_text);
     if is_dry_run && !is_forced && !report.obstacles.is_empty() {
-        // A report names no previous primary if the datacenter cannot be promoted at all.
+        // `report` is the result of a dry run, and lists obstacles to making this datacenter the
+        // primary. `-force` overrides most obstacles, but cannot help if the servers are too old to
+        // support promotion. The agent signals that case by leaving `previous`, the name of the
+        // current primary, empty.
         let can_be_forced = !report.previous.is_empty();
         let unless = if can_be_forced { " without -force" } else { "" };
         return Err(Failure {

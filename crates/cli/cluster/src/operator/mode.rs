@@ -57,8 +57,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Switches the cluster to another mode (serving, standby or withdrawn), and returns its status
-/// after the switch.
+/// Switches the cluster to another mode, and returns its status after the switch. In `Serving`, the
+/// cluster works normally. In `Standby`, it accepts no writes except restores. In `Withdrawn`, it
+/// also hides its servers from Consul's agents.
 fn change_mode(
     console: &Console,
     client: &Client,

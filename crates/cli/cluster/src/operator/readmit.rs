@@ -73,8 +73,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         )));
     }
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
-    // If the agent on the reinstalled machine is already running, register its node right away. The
-    // leader would take up to a minute to do so.
+    // We have just removed the old node from the catalog, so that a reinstalled machine can take
+    // its name. That machine's agent may already be in the gossip pool, without having been able to
+    // register itself. In that case, register its node right away. The leader would take up to a
+    // minute to do so.
     if let Some(member) = live_member
         && !is_working
     {

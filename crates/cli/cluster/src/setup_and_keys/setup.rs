@@ -538,8 +538,8 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
     Ok(Some(plan))
 }
 
-/// Creates the settings of a new cluster from the flags. With `-primary`, the cluster becomes a
-/// secondary datacenter.
+/// Creates the settings of a new cluster from the flags. If the flag `-primary` points to the files
+/// of an existing datacenter, the new cluster becomes a secondary datacenter of that one.
 fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> {
     let datacenter = plain_name(flags, "datacenter", "dc1")?.to_lowercase();
     if servers.is_empty() || datacenter.contains('.') {

@@ -20,7 +20,8 @@ pub(super) const FIRST_TOKENS: &str = "secrets/first-tokens.json";
 const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
 
 /// The settings that the `setup` command saves, so that it can later be run again for the same
-/// cluster. The management token is deliberately not saved.
+/// cluster. They leave out the ACL management token, which has all permissions, and which only the
+/// first run needs.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClusterPlan {
     pub datacenter: String,
@@ -200,9 +201,9 @@ acl {{
 /// Returns `config` with `bootstrap_expect` lowered to `server_count`, or `None` if the setting is
 /// missing or already low enough.
 ///
-/// If only one server remains, the setting is removed instead. With `bootstrap_expect = 1`, a
-/// server that loses its data would start a new cluster, even while other servers still run the
-/// real one.
+/// If `server_count` is 1, the setting is removed instead. With `bootstrap_expect = 1`, a server
+/// that loses its data starts a new cluster on its own. If the old cluster still has other servers
+/// at that time, there would be two clusters.
 pub(super) fn with_lower_bootstrap_expect(config: &str, server_count: usize) -> Option<String> {
     let mut lines: Vec<_> = config.split_inclusive('\n').map(str::to_owned).collect();
     let (line, expected) = lines.iter_mut().find_map(|line| {

@@ -120,13 +120,12 @@ impl Primary {
 /// In a secondary datacenter, `plan.primary` stores the name and the servers of the primary
 /// datacenter. This function brings that field up to date. It reads the current values from the
 /// directory that `setup` has written for the primary datacenter, which the operator passes with
-/// `-primary`.
+/// `-primary`. If `is_first_run` is true, `plan` was just created from that directory, so it is
+/// left as it is.
 ///
-/// If `is_first_run` is true, `plan` was just created, and `Primary::add` has already filled in the
-/// field.
-///
-/// Returns what the operator must do as a result. Returns `None` if `-primary` is not given, or if
-/// the primary and its servers are the same as before.
+/// Returns the manual steps that remain for the operator, such as creating a replication token in
+/// the primary datacenter. Returns `None` if `-primary` is not given, or if the primary and its
+/// servers are the same as before.
 pub(super) fn update(
     out: &Folder,
     flags: &Parsed,

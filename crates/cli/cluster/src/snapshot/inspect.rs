@@ -57,7 +57,8 @@ Prints one line of JSON for each record that a restore would import.
 };
 
 const COLUMN_GAP: usize = 6;
-/// How many segments of a key form its group, unless `-kvdepth` is given.
+/// `snapshot inspect -kvdetails` groups the KV keys by prefix, and prints statistics for each
+/// group. This is the number of path segments in such a prefix, unless `-kvdepth` is given.
 const KEY_DEPTH_DEFAULT: usize = 2;
 
 fn decode(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -13,9 +13,10 @@ use tribune_cli_base::http::DATACENTERS_ROUTE;
 use tribune_cli_base::{Console, Failure, Parsed, decode};
 use tribune_client::{Client, raw};
 
-/// Warns if the snapshot in `file` was taken in a different datacenter that is still running. On a
-/// terminal, also asks for confirmation. Returns true if it has warned, and leaves `file`
-/// positioned at its start.
+/// Warns if the snapshot in `file` was taken in a different datacenter that is still running. The
+/// operator probably meant to restore it there, and is about to overwrite the wrong datacenter's
+/// data. On a terminal, this also asks for confirmation. Returns true if it has warned, and leaves
+/// `file` positioned at its start.
 ///
 /// A damaged snapshot causes neither a warning nor an error here, because the restore itself will
 /// report the damage.

@@ -112,9 +112,9 @@ fn search_history(
         // This closure returns true if those limits would delete `version`, an old version of a
         // key.
         //
-        // The limits apply to the history's list of changes. A version without a timestamp is not
-        // in that list. The history knows it only as the value that a later change has overwritten.
-        // So skip such a version.
+        // The limits count and expire the recorded writes. A version without a timestamp has no
+        // recorded write of its own: it is only the "before" value in the record of the next write.
+        // That record is tested in its own call to this closure, so skip this version.
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
             return false;
         };
@@ -134,10 +134,10 @@ fn search_history(
     let has_seen_versions = !changes_by_key.is_empty();
     match found {
         Some(true) => Some(Loss::Certain),
-        // We have searched the KV history, and found nothing that `changes_max` or `age_max` would
-        // delete. Trust that result only if the search saw at least one version of a key. If it saw
-        // none, ACLs may be hiding the keys from us. We would not notice, because the servers do
-        // not tell a client without a token that they have filtered a response.
+        // We have searched the KV history, and found no old version that the user's new limits
+        // would delete. Trust that result only if the search saw at least one version. If it saw
+        // none, this command may be running without an ACL token. The servers then hide the keys
+        // without saying so.
         Some(false) if has_seen_versions => None,
         _ => Some(Loss::Possible),
     }
@@ -193,7 +193,7 @@ fn has_version(
     }
 }
 
-/// One response from the history of all keys.
+/// One page of results from an HTTP request that lists the old versions of all KV keys.
 struct Page {
     /// At most `PAGE_VERSIONS` versions, newest first.
     versions: Vec<KeyVersion>,

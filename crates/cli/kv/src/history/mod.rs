@@ -108,10 +108,10 @@ fn table_row(versions: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
             text.to_owned()
         }
     };
-    // For some old versions of a key, the history has only the value. It has dropped the record of
-    // the write, including its time and reason. This happens, for example, when a key is written
-    // many times in quick succession (a burst), because only the last few of those writes are kept.
-    // For a version without a time, show an explanation in place of the reason.
+    // The record of a write in the KV history includes the value that the write overwrote. So the
+    // history may know an old value even though it has dropped the record of the write that set
+    // that value. Such a version has no time and no reason, so show an explanation in place of the
+    // reason. One cause is a burst of many writes to a key, of which the history keeps only a few.
     let reason = match &time {
         Some(_) => &version.reason,
         None if burst_start(versions, version).is_some() => {
@@ -171,8 +171,9 @@ fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let index = flags.text("index");
     if !as_json {
-        // Warn if the history has dropped some of a rapid series of changes. This is only a hint,
-        // so a failure to read the history is ignored.
+        // When a key is written many times in quick succession, its history keeps only the first
+        // and the last few writes. Warn the user if some values are missing for that reason. This
+        // is only a hint, so a failure to read the history is ignored.
         let (versions, _) = key_history.recent().unwrap_or_default();
         for note in burst_notes(&versions, index) {
             console.error(&note);

@@ -63,10 +63,10 @@ impl KeyHistory<'_> {
         let (what, restored_index) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
-            // The user is about to revert an earlier `kv undo`, but probably wants an older state
-            // of the keys. To suggest one, we need to know which state the earlier undo restored.
-            // That undo had no `-index`, so it restored the state from just before the
-            // second-newest change.
+            // The newest change was a `kv undo` without `-index`, which reverts the change before
+            // it. Undoing once more would only bring that change back, so we want to suggest an
+            // index that goes further into the past. For that, find the state that the undo
+            // restored, which is the one just before the reverted change.
             ("was an undo", self.index_before_change(last.index - 1))
         } else if last.reason.is_empty() {
             // `kv undo` always records a reason, so a change without one is not an undo.
@@ -136,14 +136,13 @@ impl KeyHistory<'_> {
     }
 
     /// Checks whether the newest change has put all keys that the command covers back into an
-    /// earlier state, as an undo does. If so, returns an earlier index at which the keys had the
-    /// same values as they have now.
+    /// earlier state, as an undo does. If so, returns the index of that earlier state.
     ///
-    /// `key` must be one of the keys that the newest change wrote. We look for the last time at
-    /// which `key` had its current value before, and compare all keys at that index with the
-    /// present.
+    /// `key` must be one of the keys that the newest change wrote. We search its history for an
+    /// older version that equals its current one. Then we compare the state of all keys at that
+    /// time with their current state.
     ///
-    /// Returns `None` if any key differs, or if `key` cannot be written in a URL.
+    /// Returns `None` if any key differs, or if the history cannot be read.
     fn restored_index(&self, key: &str) -> Option<u64> {
         let only_this_key = vec![("recurse", "false".to_owned())];
         let key_history = KeyHistory {
@@ -184,7 +183,8 @@ impl KeyHistory<'_> {
     }
 }
 
-/// Returns the index that `kv undo -index` has recorded in the reason of its change.
+/// Each change in the KV history has a text that gives its reason. By default, `kv undo -index=N`
+/// puts `N` into that text. Returns `N`, or `None` if `reason` is some other text.
 fn index_in_undo_reason(reason: &str) -> Option<u64> {
     reason.strip_prefix(UNDO_TO_INDEX_REASON)?.parse().ok()
 }
@@ -197,9 +197,9 @@ pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    // We are testing whether the history has dropped the writes just before `version`. In that case
-    // `version` has no timestamp, because its own write was dropped too. The history knows its
-    // value only because the next write, which it has kept, stores the value that it overwrote.
+    // We are looking for a gap of dropped writes in a key's history. The record of each write
+    // includes the value that it overwrote. So the last dropped write still shows up as a version,
+    // but without a timestamp. A version that has a timestamp therefore does not mark a gap.
     if version.time.is_some() {
         return None;
     }
@@ -227,13 +227,14 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
         let is_in_diff = match from {
             Some(from) => version.index > from,
             None => {
-                // We warn the user if the history has dropped the middle of a rapid series of
-                // writes to one key. Without a start index, the command shows only the newest
-                // write, so only a series that ends with that write matters.
+                // When a key is written many times in quick succession (a burst), its history drops
+                // all but the first write and the last `BURST_KEPT`. This loop goes through the
+                // history, newest first, to warn about such gaps. Decide whether a gap at the
+                // current entry, `version`, would matter to the user.
                 //
-                // `version` can belong to that series only if the newest write is to the same key.
-                // Also, at most `BURST_KEPT` versions of the key may be newer than `version`,
-                // because the history keeps only that many writes from the end of a series.
+                // Without a start index, the command shows only the newest write, so only a burst
+                // that ends with that write matters. The gap of that burst is in the same key as
+                // the newest write, and at most `BURST_KEPT` versions before it.
                 newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
             }
         };

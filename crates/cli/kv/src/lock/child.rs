@@ -43,7 +43,9 @@ pub(super) struct Job {
     pid: i32,
     /// The program and the processes that it has started.
     processes: Processes,
-    /// Identifies the program's processes that have detached themselves, as daemons do.
+    /// The program that runs under the lock may start processes that detach themselves, as daemons
+    /// do. On Linux, this process adopts them when their parents exit. This field is used to find
+    /// them among our descendants, so that they can be stopped too.
     adoption: Adoption,
     /// A helper process that kills the child program if this process can no longer renew the lock,
     /// because it was paused or killed.

@@ -21,9 +21,9 @@ use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
 /// holder's session to end, but at most this long. The limit is needed because an application may
 /// keep its session for other purposes.
 ///
-/// The value equals the default lock-delay. That is long enough even if the previous holder cannot
-/// reach the servers and never sees the deletion. A holder that cannot renew its session stops its
-/// work before the lock-delay has passed.
+/// The previous holder normally sees the deletion, and stops its work at once. If it cannot reach
+/// the servers, it cannot renew its session either. It then gives up the lock on its own, within
+/// one lock-delay of its last renewal. So this value equals the default lock-delay.
 const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// If a lock's key is deleted, the holder loses the lock, but may still be running the program that
@@ -72,8 +72,12 @@ pub(super) struct EvictedHolders {
 }
 
 impl EvictedHolders {
-    /// Watches the lock's key for deletions until this future is dropped. Errors are ignored here.
-    /// The caller tries to acquire the lock concurrently, and those requests report any errors.
+    /// Watches the lock's key until this future is dropped. If someone deletes the key, its holder
+    /// loses the lock, but may still be running its program. This method records that holder, so
+    /// that `stopped` can wait for it.
+    ///
+    /// Errors are ignored here. The caller tries to acquire the lock concurrently, and those
+    /// requests report any errors.
     pub async fn follow(&mut self, request: &LockRequest) -> Infallible {
         let mut index = NO_INDEX;
         loop {
@@ -83,8 +87,9 @@ impl EvictedHolders {
             let key_exists = self.last_sighting.is_some();
             let can_block = index != NO_INDEX && key_exists;
             if !can_block {
-                // Pause between reads, because a blocking query would not block reliably. For a
-                // missing key, it may return after every write to any other key.
+                // The lock's key does not exist, or reading it has failed. The next read of the key
+                // might then not block: a blocking query for a missing key may return after every
+                // write to any other key. Pause, so that this loop does not spin.
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -97,14 +102,14 @@ impl EvictedHolders {
     /// their programs have stopped. It waits at most `EVICTION_WAIT_MAX` for each.
     pub async fn stopped(mut self, request: &LockRequest) {
         if self.last_sighting.is_some() {
-            // If the lock's key is deleted, its holder loses the lock, but may still be running the
-            // program that the lock protected. We must wait for that holder before we start our
-            // own.
+            // If the lock's key is deleted, the sessions that hold the lock lose it, but their
+            // programs may still be running. We must not start our program until those have
+            // stopped.
             //
-            // `last_sighting` says who held the lock when we last read the key. The key may have
-            // been deleted since, and created again when we acquired the lock. So read it once
-            // more. If its create index has changed, `read` adds the holders in `last_sighting` to
-            // the sessions that we wait for below.
+            // The key may have been deleted after we last read it. We would not have noticed,
+            // because acquiring a lock creates its key if it is missing. So read the key once more.
+            // If its create index has changed, `read` adds the previous holders to the sessions
+            // that we wait for below.
             while self
                 .read(request, NO_INDEX)
                 .await

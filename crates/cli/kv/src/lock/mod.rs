@@ -64,8 +64,8 @@ program gets SIGTERM, and a second later SIGKILL.
 
 const EXIT_CHILD_FAILED: u8 = 2;
 const LOST_BEFORE_START: &str = "the lock was lost before the program could start";
-/// After an interrupted wait, the session is destroyed in the background. The command waits this
-/// long for that before it exits.
+/// If the command gives up on acquiring the lock, for example after Ctrl-C, a background task
+/// destroys its session. The command gives that task this much time before it exits.
 const CLEANUP_TIME: Duration = Duration::from_millis(300);
 
 /// The lock or semaphore that the command asks for.
@@ -221,7 +221,9 @@ async fn hold_and_run(
         Err(why) => return Err(Failure::text(why)),
     }
     if let Some(interrupt) = interrupt {
-        // This ends the process, and does not return.
+        // The child program was ended by a key such as Ctrl-C, whose signal only the child
+        // received. Send that signal to our own process group too, so that a script that runs this
+        // command also stops. This call does not return.
         interrupt.pass_on();
     }
     let has_failed = end != ProgramEnd::Succeeded && flags.bool("child-exit-code");
@@ -262,8 +264,8 @@ impl LockRequest {
         let holding = tokio::select! {
             biased;
             // If someone deletes the lock's key, the current holder loses the lock, but may still
-            // be running its program. `follow` watches the key and remembers those holders, so that
-            // we can wait for them below. It never returns.
+            // be running its program. `follow` watches the key and remembers any such holder, so
+            // that we can wait below until its program has stopped. `follow` never returns.
             never = evicted.follow(self) => match never {},
             holding = self.compete(signals) => holding?,
         };

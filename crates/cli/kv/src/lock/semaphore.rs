@@ -122,9 +122,10 @@ impl Semaphore {
     /// it could still be running the program that the semaphore protects.
     async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
-            // Do not free a holder's semaphore slot while its session exists, because its program
-            // may still be running. The lock-delay check below does not cover this case: if someone
-            // deleted the holder's key by hand, no lock-delay applies.
+            // Each holder of the semaphore locks a KV key of its own, and that key is gone for
+            // `holder`. Usually this means that its session has ended. But someone may also have
+            // deleted the key by hand, while the holder's program is still running. So do not free
+            // the holder's slot as long as its session exists.
             if is_session_alive(request, &holder).await {
                 continue;
             }
@@ -145,8 +146,9 @@ impl Semaphore {
             let value = Value::from(to_json(self, Layout::Compact)).flags(SEMAPHORE_FLAGS);
             kv.cas(&request.key, value, self.modify_index)
         };
-        // Unlike the reads, this write gets no short timeout. On servers with slow disks, every
-        // attempt would exceed it.
+        // Requests that read the semaphore time out after `REQUEST_TIME_MAX`, so that they cannot
+        // hang. Do not give this write the same timeout. On servers with slow disks, every attempt
+        // would exceed it.
         write.await
     }
 }
@@ -260,8 +262,10 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
                 // An earlier write was applied, although its response was lost.
                 return Ok(true);
             }
-            // If a holder has vanished, its slot becomes available once its lock-delay ends. That
-            // does not wake a blocking query, so use a short timeout in that case.
+            // Choose the timeout of the next blocking query for the semaphore. `vanished` lists the
+            // holders that have gone away without releasing their slots. Such a slot becomes free
+            // when the lock-delay of the holder's session ends, which does not wake a blocking
+            // query. So use the long timeout only if there is no such holder.
             wait = if semaphore.vanished.is_empty() {
                 CHANGE_WAIT
             } else {
@@ -320,12 +324,13 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     Ok(Cleanup::KeyInUse)
 }
 
-/// Returns true if the lock-delay on `key` has passed. `key` is the KV key that a former holder of
-/// the semaphore had locked with its session.
+/// Returns true if the lock-delay on `key` has passed. Each holder of the semaphore locks a key of
+/// its own, and `key` belongs to a holder whose session has ended. That holder's program may run
+/// until the lock-delay has passed, so its slot must not be reused sooner.
 ///
-/// This function finds out by trying to lock the key, and deletes the key if that works. We cannot
-/// measure the delay with a timer of our own, because that timer would restart with each `lock`
-/// command. A command with a timeout shorter than the delay would then always give up too early.
+/// This function finds out by trying to lock the key, and deletes the key if that works. A timer of
+/// our own would not do, because it would start from zero in each run of `tribune lock`. Runs with
+/// a `-timeout` shorter than the delay would then never get the slot.
 async fn has_lock_delay_passed(
     request: &LockRequest,
     key: &str,

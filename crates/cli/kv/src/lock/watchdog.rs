@@ -26,7 +26,8 @@ use tribune_os::process::{Adoption, POLL_INTERVAL, Processes, program};
 /// - the process group of the program that the lock protects
 /// - the time at which to kill that program unless the lock is renewed
 /// - the process id of the `lock` command
-/// - the process ids of the command's other children
+/// - the process ids of any children that the `lock` command already had before it started the
+///   program. They do not belong to the program, so the watchdog must not kill them
 pub const ARGUMENT: &str = "--lock-watchdog";
 
 // The positions of the command-line arguments that follow `--lock-watchdog`.
@@ -35,9 +36,10 @@ const DEADLINE_POSITION: usize = 3;
 const LOCK_PROCESS_POSITION: usize = 4;
 const OTHER_CHILDREN_POSITION: usize = 5;
 
-/// The time that a program gets to stop after its lock is lost. It must stay below 1.5 s, because a
-/// holder that cannot reach the servers notices the loss only 1.5 s before another holder may
-/// start.
+/// The time that a program gets to stop after its lock is lost. It must stay below 1.5 s, which is
+/// a tenth of the default lock-delay of 15 s. A holder that cannot reach the servers gives up its
+/// lock after nine tenths of the lock-delay, and another holder may start once the whole delay has
+/// passed.
 pub(super) const STOP_TIME_AFTER_LOSS: Duration = Duration::from_secs(1);
 
 /// How often the `lock` command and its watchdog process check whether the lock has expired and the
@@ -58,7 +60,9 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Starts a watchdog for the program that leads the process group `group`.
+    /// Starts the watchdog, a helper process that kills the program under the lock if the `lock`
+    /// command stops renewing that lock. `group` is the program's process group. `deadline` is the
+    /// time since boot at which the watchdog kills the program, unless it is sent a later deadline.
     pub fn start(
         own_name: &str,
         group: i32,

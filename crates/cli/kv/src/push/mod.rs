@@ -209,8 +209,9 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn read_values(flags: &Parsed, root: &Path) -> Result<(Files, BTreeSet<String>), Failure> {
     let (files, hidden) =
         folder::read(root).map_err(|why| nothing_written(&escape_message(&why.to_string())))?;
-    // Unlike the error above, this one is not escaped here, so that it keeps one line for each
-    // invalid file. `files_to_values` has already escaped each line.
+    // `files_to_values` reports each invalid file on a line of its own, and has already escaped the
+    // control characters in each line. Do not call `escape_message` on this error, because that
+    // would also escape the line breaks.
     let values =
         files_to_values(flags, root, files).map_err(|why| nothing_written(&why.to_string()))?;
     Ok((values, hidden))
@@ -241,8 +242,9 @@ fn dry_run(
     query: &Params,
     edits: &[KeyEdit],
 ) -> Result<bool, Failure> {
-    // With `-yes` there is no prompt, and the real write that follows validates the edits anyway.
-    // Send the dry run with an empty list then, to avoid uploading the edits twice.
+    // With `-yes`, the real write follows at once and validates the edits anyway. We still need the
+    // dry run, to learn whether the servers support dry runs and hence the `cas` parameter. Send it
+    // with an empty list, to avoid uploading the edits twice.
     let writes_without_prompt = flags.bool("yes") && !flags.bool("dry-run");
     let edits_to_check: &[KeyEdit] = if writes_without_prompt { &[] } else { edits };
     let response = requests.dry_run((PUSH, prefix), query, &json!(edits_to_check))?;

@@ -133,8 +133,9 @@ fn clear_progress(console: &mut Console) {
     console.live("");
 }
 
-/// Returns the number of steps in a staged rollout of KV values. Each item of `rollout.steps` gives
-/// the values to one group of nodes. One more, final step writes them to the KV store for everyone.
+/// Returns the number of steps in a staged rollout, which tries new KV values on some nodes before
+/// all clients can see them. `rollout.steps` has one item for each group of nodes that tries the
+/// values. The final step, which publishes the values to everyone, is not in that list.
 fn step_count(rollout: &Rollout) -> usize {
     rollout.steps.len() + 1
 }
@@ -157,8 +158,10 @@ fn show_nodes(console: &mut Console, requests: &Requests, rollout: &Rollout) {
     if !console.is_terminal() {
         return;
     }
-    // A rollout first gives the new values only to selected nodes. Its last step writes them to the
-    // KV store, and from then on all nodes must apply them.
+    // We want to show which nodes have the new KV values of this rollout. `goal` tells the servers
+    // how to recognize those values. At first, the values are stored in the rollout itself, where
+    // only selected nodes read them, so we name the rollout. Its last step writes them to the KV
+    // store, and from then on we name the index of that write.
     let is_written = rollout.written > 0;
     let goal = if is_written {
         Goal::Index(rollout.written)
@@ -195,11 +198,12 @@ fn report_end(
     let what = match rollout.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
-        // The rollout has succeeded, so print which nodes have applied the new values.
+        // All steps have succeeded, and the new values are in the KV store. Call `applied::wait`
+        // with a timeout of zero, just to print which nodes have applied them.
         //
-        // Given the number of keys in a write, `applied::wait` would fail if fewer keys than that
-        // still had the written values. We do not need that check, because the servers fail a
-        // rollout whose keys are overwritten while it runs. So pass 0 as the number of keys.
+        // That function can also check that nobody has overwritten the values, if it is told how
+        // many keys were written. The servers have already watched for overwrites between the
+        // steps, so pass 0 to skip that check.
         _ => {
             let written = Some(Written {
                 index: rollout.written,

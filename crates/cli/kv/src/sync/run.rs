@@ -77,7 +77,8 @@ const ENDING_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
 /// `sudo`, and we cannot kill that process.
 const KILL_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Why the program cannot get the newest keys.
+/// `tribune run` starts a child program with KV keys as its environment variables. This error says
+/// why the child program cannot be run with the latest values of those keys.
 #[derive(Debug, thiserror::Error)]
 enum RunError {
     #[error("{0}")]
@@ -246,13 +247,13 @@ impl Runner<'_> {
             Err(failure) => return Ending::without_program_failure(Err(failure)),
         };
         // After we start the child program or notify it of a change, we ignore further changes of
-        // the keys for `interval`, so that frequent writes do not restart it constantly. This
+        // the KV keys for `interval`, so that frequent writes do not restart it constantly. This
         // variable holds the end of that pause.
         //
-        // If a newly started program is still running when the pause ends, we tell the agent that
-        // the program works with its values. The `select!` below does that before it handles the
-        // next change. Otherwise a steady stream of changes could keep us from ever reporting
-        // success.
+        // If a newly started program is still running when the pause ends, we report to the agent
+        // that the new KV values were applied successfully. Commands such as `kv push -wait` wait
+        // for that report. The `select!` below sends it before handling the next change. Otherwise
+        // a steady stream of changes could keep us from ever reporting success.
         let mut next_update_at = Instant::now();
         // True once the program was told to stop, by a forwarded signal or by the terminal.
         let mut is_ending = false;

@@ -153,8 +153,9 @@ impl Format {
         // These are the byte-order marks of little-endian and big-endian UTF-16.
         let is_utf16 = content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff");
         if is_utf16 {
-            // Accept UTF-16 only for formats whose usual parsers can read it: YAML (libyaml) and
-            // JSON (.NET).
+            // Accept UTF-16 only for formats for which a widely used parser can read it. libyaml
+            // does so for YAML, and .NET does so for JSON. `Format::Settings` is the JSON dialect
+            // of files such as .NET's `appsettings.json`.
             if !matches!(self, Format::Json | Format::Settings | Format::Yaml) {
                 return Err(FormatError::Utf16);
             }

@@ -149,8 +149,10 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                 let value = self.node(value_start, depth + 1)?.unwrap_or_default();
                 nest(&mut leaves, &name, value)?;
             } else if matches!(value_start, Event::SequenceStart { .. }) {
-                // `<<: [...]` merges several maps. They are added to `size_check` only so that
-                // `nest` fails if their total size exceeds the limit.
+                // YAML's `<<: [...]` merges several maps into this one. With aliases, a short list
+                // can expand to a huge amount of data, so we must limit its total size while we
+                // read it. A `Leaves` collection returns an error once it grows too large. So also
+                // copy each map into `size_check`, which has no other use.
                 let mut size_check = Leaves::default();
                 while let Some(map) = self.next_child(depth)? {
                     nest(&mut size_check, "", map.clone())?;

@@ -159,8 +159,9 @@ fn unmask(character: char) -> char {
         .unwrap_or(character)
 }
 
-/// Replaces the tabs that indent lines within brackets with spaces. There, the white space at the
-/// start of a line has no meaning. Returns `None` if `text` has no tabs, or has other errors.
+/// Our YAML parser rejects a line inside `[...]` or `{...}` that is indented with tabs, although
+/// indentation has no meaning there. This returns `text` with those tabs replaced by spaces.
+/// Returns `None` if `text` has no tabs, or if it is invalid YAML even without them.
 fn without_tabs_in_brackets(text: &str) -> Option<String> {
     if !text.contains('\t') {
         return None;

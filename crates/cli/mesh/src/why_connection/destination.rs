@@ -36,17 +36,18 @@ pub(super) struct Callee<'a> {
     pub healthy: Vec<CheckServiceNode>,
 }
 
-/// The entry of a failover list that currently receives the calls.
+/// A proxy has an ordered list of failover targets for the service that it calls, and sends its
+/// calls to the first usable one. This describes the target that the proxy currently uses.
 struct Choice<'a> {
     callee: Callee<'a>,
     /// True if `callee` is the first target of its failover list.
     is_first: bool,
-    /// True if the proxies in `callee` get the calls only as a last resort, because no other
-    /// failover target is ready.
+    /// True if all proxies in `callee` should get calls only as a last resort, but get them anyway
+    /// because no other failover target is ready.
     ///
-    /// A proxy is a last resort if an operator has told the mesh to move traffic away from it
-    /// ("drained" it). So is a sidecar that is still registered, although the service instance
-    /// behind it is not.
+    /// A proxy counts as a last resort if an operator has told the mesh to move traffic away from
+    /// it ("drained" it). A sidecar also counts as one if its service instance is missing from the
+    /// catalog.
     is_drained: bool,
 }
 
@@ -180,9 +181,10 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     let source = &target.source;
     let filter = source.catalog_filter().unwrap_or_default();
     let mut proxies = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
-    // Next, read the service instances behind those sidecars, without any filter. `filter` selects
-    // a subset of the service by looking at the sidecars' own registrations. Applied to the
-    // instances, it could wrongly exclude an instance whose sidecar is in the subset.
+    // A sidecar is usable only if the service instance behind it is healthy, so read those
+    // instances too. Do not apply `filter`, which has selected a subset of the sidecars. An
+    // instance may have other tags or metadata than its sidecar, so the filter could drop the
+    // instance of a selected sidecar.
     let no_filter = "";
     let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
     service_health::join_instances(&mut proxies, &behind_sidecars);
@@ -296,7 +298,9 @@ pub(super) fn verify(
     } = catalog.get("/v1/connect/ca/roots", "", &[])?;
     let pem: String = roots.into_iter().map(|root| root.root_cert).collect();
     let verifier = Arc::new(Identity::trusting(&trust_domain, &pem));
-    // Each proxy is paired with the target that it serves, or with `None` if it is a caller's.
+    // We are about to verify the certificates of proxies on both sides of the call. Pair each proxy
+    // of the called side with its `Target`, which names the service that the certificate must
+    // identify. Pair each proxy of the calling service with `None`.
     let caller_proxies = callers.iter().take(PROBES_MAX).map(|proxy| (proxy, None));
     let callee_proxies = callees.iter().flat_map(|Callee { target, healthy }| {
         healthy

@@ -39,7 +39,8 @@ on as for a load balancer whose mesh_service is the source.
     ..Command::FOR_SERVERS
 };
 
-/// The number of proxies of each service that are asked for their certificate and their state.
+/// `why connection` connects to the proxies of a service, to verify their certificates and to ask
+/// whether they can reach their applications. It tests at most this many proxies of each service.
 const PROBES_MAX: usize = 3;
 
 /// Why `why connection` stops at one of the checks that it makes along the path of a call.

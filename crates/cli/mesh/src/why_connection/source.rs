@@ -129,9 +129,10 @@ fn with_sidecars(
             // The argument lists the services that `*` matches in a gateway's configuration. We are
             // looking at a sidecar and not a gateway, so the list is empty.
             let inputs = catalog.inputs(&[]);
-            // Compute how this sidecar would route a call to `destination`, and fail if it has no
-            // route. Every sidecar must have a route, but `why connection` follows only one of them
-            // to the destination. It uses the last one that we compute here.
+            // Compute how this sidecar of the calling service would route a call to `destination`,
+            // and fail if it has no route. In this way, the loop checks that all of the service's
+            // sidecars have a route. The later steps of `why connection` examine just one route, so
+            // `path` simply keeps the last one.
             path = Some(path_of_sidecar(inputs, service, &node.node, destination)?);
         }
     }

@@ -37,11 +37,12 @@ use crate::{interruptible, seconds, since};
 /// at once, and the others learn of them by gossip.
 const JOINS_MAX: usize = 32;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
-/// How many times to restore Tribune's data into Consul before giving up.
+/// How many times `migrate back` restores Tribune's data into Consul before giving up.
 ///
-/// Before Consul's servers join the gossip pool, they cannot see the agents, and may delete the
-/// agents' nodes from the catalog. The restore is then repeated. This limit prevents an endless
-/// loop if that happens every time.
+/// Consul's servers get the data before they join the gossip pool, so that agents never see them
+/// empty. But until they join, they cannot see the agents, and may delete the agents' nodes from
+/// the catalog. The command then restores the data again to bring the nodes back, and retries the
+/// join. This limit prevents an endless loop.
 const COPIES_MAX: u32 = 3;
 /// `migrate back` starts new Consul servers, which use a different gossip port than the old Consul
 /// servers did. The new servers must not join the gossip pool until this long after the old ones
@@ -197,9 +198,9 @@ async fn check_consul_servers(
             consul::address(consul)
         ))
     };
-    // Consul's servers must not be in the gossip pool before they have Tribune's data. If they are,
-    // their cluster may never become healthy, so check this first instead of timing out in
-    // `await_ready`.
+    // `migrate back` copies Tribune's data into new Consul servers, which must stay out of the
+    // agents' gossip pool until then. Fail if they have joined too early. Check this before
+    // `await_ready`, which might otherwise just time out without naming the real problem.
     if must_be_apart && !servers::alive_in_pool(report).is_empty() {
         return Err(not_apart());
     }
@@ -276,10 +277,10 @@ impl Driver {
         let mut first_join_at = None;
         // During `migrate back`, writes fail from the moment at which Tribune is paused until
         // Consul's servers join the gossip pool. We print the length of this outage at the end, but
-        // only if we have seen when it ended.
+        // we know the length only if the join happens during this run of the command.
         //
-        // This flag is set once we see Consul's servers outside the pool. It stays false if an
-        // earlier run of the command has already joined them.
+        // This flag therefore records that this run has seen Consul's servers before their join. It
+        // stays false if an earlier run has already joined them.
         let mut has_seen_gap = false;
         loop {
             let facts = self.observe().await?;
@@ -463,14 +464,13 @@ impl Driver {
             .map_err(failed("Cannot restore into Consul"))
     }
 
-    /// Replaces the temporary gossip key of Consul's servers with the keys that the agents use, so
-    /// that the servers can later join the agents' gossip pool. They must not join before they have
-    /// Tribune's data. From here on, that is prevented only by their gossip port, which no agent
-    /// knows.
+    /// Gives Consul's new servers the gossip keys that the agents use, so that the servers can
+    /// later join the agents' gossip pool. The servers were started with a temporary key, which
+    /// kept them from joining by accident while they were empty. That key is removed.
     ///
     /// Listing the agents' keys needs a reply from every agent, and so can be slow or fail. If
-    /// possible, call this while Tribune still accepts writes, so that it does not lengthen the
-    /// outage.
+    /// possible, call this before Tribune's writes are paused, so that it does not lengthen the
+    /// time in which writes fail.
     async fn adopt_pool_keys(&self) -> Result<(), Failure> {
         let Some(temporary) = &self.journal.temporary_key else {
             return Ok(());
@@ -494,13 +494,13 @@ impl Driver {
         Ok(())
     }
 
-    /// Hides Tribune's servers from Consul's agents by setting `Mode::Withdrawn`, and returns as
-    /// soon as the new mode is committed.
+    /// Hides Tribune's servers from Consul's agents, so that the agents will switch to Consul's
+    /// servers. It does so with an HTTP request that sets the cluster's mode to `Mode::Withdrawn`.
     ///
-    /// Tribune's HTTP response comes later, once its servers have changed their gossip role from
-    /// server to client. We do not wait for that response. The agents have no server until the next
-    /// step joins Consul's servers to the gossip pool, so that step should start as early as
-    /// possible.
+    /// Tribune answers that request only once all of its servers have changed their gossip tags. We
+    /// do not wait that long, but poll until the new mode is committed. The agents have no server
+    /// until the next step joins Consul's servers to the gossip pool, so that step should start as
+    /// early as possible.
     async fn withdraw(&self) -> Result<(), Failure> {
         let committed = async {
             while self.tribune.report().await?.mode != Mode::Withdrawn {
@@ -538,8 +538,10 @@ impl Driver {
     /// agents can reach Consul's servers, and deletes the progress file of `migrate back`.
     async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line("Cleaning up");
-        // If Tribune's servers still advertise themselves as servers to Consul's agents, request
-        // `Mode::Withdrawn` again. The request returns only once they have stopped doing so.
+        // An earlier step has set `Mode::Withdrawn`, which tells Tribune's servers to hide from
+        // Consul's agents, but has not waited for that to take effect. If a server is still
+        // visible, set the mode again, and this time wait for the response. It arrives only once
+        // the servers are hidden.
         if target::is_offered(&self.tribune.report().await?) {
             self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         }

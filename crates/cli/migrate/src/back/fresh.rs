@@ -44,16 +44,20 @@ pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<boo
     Ok(!sees_pool(consul).await? && servers::alive_in_pool(report).is_empty())
 }
 
-/// Returns true if the Consul server behind `consul` has had contact with the agents' gossip pool.
-/// That is the case if its member list contains a client agent or a Tribune node.
+/// `migrate back` starts new Consul servers, and keeps them out of the agents' gossip pool until
+/// they have Tribune's data. Returns true if the server behind `consul` has had contact with that
+/// pool. That is the case if its member list contains a client agent or a Tribune node.
 async fn sees_pool(consul: &Client) -> Result<bool, Failure> {
     let is_foreign = |member: &Member| !member.is_server() || member.has_tribune_tag();
     Ok(consul::members(consul).await?.iter().any(is_foreign))
 }
 
-/// Finds the running Consul servers for `migrate back -undo`, when the command has not saved a list
-/// of them yet. Asking Consul for its members may fail, because it may refuse the operator's token.
-/// So this also probes the addresses that Consul's servers had before the migration to Tribune.
+/// Finds the running Consul servers, so that `migrate back -undo` can stop them. This is needed if
+/// the command has not saved a list of them yet.
+///
+/// We ask Consul for its members, but a new, empty Consul cluster may not know the operator's ACL
+/// token. So this also probes the addresses that Consul's servers had before the migration to
+/// Tribune.
 pub(super) async fn find(
     consul: &Client,
     directory: &Directory,
@@ -68,10 +72,12 @@ pub(super) async fn find(
         .filter(|member| member.is_server() && member.port == gossip_port)
         .filter_map(|member| Some((member.name.clone(), member.raft_address()?)))
         .collect_map();
-    // `old_servers` has the addresses that Consul's servers had before the migration to Tribune. We
-    // probe those addresses below, and assume that anything that answers is a Consul server. So
-    // leave out an address if it belongs to one of Tribune's servers, or is already in
-    // `new_servers`.
+    // We are searching for running Consul servers. `new_servers` has those that Consul itself has
+    // listed, but that request may have failed. So we also try `old_servers`, the addresses that
+    // Consul's servers had before the migration to Tribune.
+    //
+    // Anything that answers at such an address is taken for a Consul server. So skip the addresses
+    // of Tribune's servers, and those that we have already found.
     let is_unaccounted_for = |address: SocketAddr| {
         !servers::is_tribune(report, address)
             && !new_servers.values().any(|other| *other == address)
@@ -89,9 +95,11 @@ pub(super) async fn find(
         .collect_map())
 }
 
-/// Returns a warning if any of Consul's new servers is not running. `migrate back` prints the
-/// warning when it is restarted while Tribune refuses writes, because waiting for those servers
-/// prolongs the outage.
+/// `migrate back` returns a datacenter to Consul. `new_servers` are the Consul servers that the
+/// operator has started for that purpose. Returns a warning if any of them is not running.
+///
+/// The command prints the warning when it resumes an interrupted run that has already paused
+/// Tribune's writes. Waiting for a stopped server would then prolong the outage.
 pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
     let mut absent = servers::probe(new_servers, NONE_SWITCHED_OFF).await;
     absent.retain(|_, liveness| *liveness != Liveness::Running);
@@ -250,10 +258,10 @@ pub(super) async fn adopt(
     if journal.progress.may_be_in_pool() {
         let have_copy = were_recorded && have_data(consul, report, journal).await?;
         if !have_copy {
-            // We are about to fail, and `is_apart` only decides which advice the error message
-            // gives. If we cannot find out whether Consul's servers have joined the gossip pool,
-            // assume that they have. They may then have accepted writes, so that assumption gives
-            // the more cautious advice.
+            // These Consul servers do not have the data that we copied, so return an error. Its
+            // message tells the operator how to go back to Tribune. That needs `-force` if Consul's
+            // servers have joined the gossip pool, because they may have accepted writes. If we
+            // cannot find out whether they have joined, assume that they have.
             let is_apart = is_apart(consul, report).await.unwrap_or(false);
             return Err(wrong_servers(report, journal, is_apart));
         }
@@ -283,7 +291,9 @@ pub(super) async fn adopt(
     oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later").into())
 }
 
-/// The error for Consul servers that are not the ones into which Tribune's data was restored.
+/// `migrate back` copies Tribune's data into new Consul servers. This builds the error for a later
+/// run of the command whose `-http-addr` leads to Consul servers without that data, for example
+/// because they have been wiped.
 fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> WayBackError {
     let contact = if is_apart {
         Contact::Apart
@@ -349,9 +359,10 @@ async fn check_settings(
     Ok(())
 }
 
-/// Returns true if `migrate back` can continue with these Consul servers. Either they have the data
-/// that was restored into them from Tribune, or a restore was interrupted and can safely be
-/// repeated.
+/// Returns true if `migrate back` can continue with these Consul servers. Normally they must have
+/// the data that the command has restored into them from Tribune. But if a restore was interrupted,
+/// it is enough that they have not joined the gossip pool. No agent has used them then, so
+/// restoring again loses nothing.
 async fn have_data(
     consul: &Client,
     report: &ModeReport,
@@ -400,12 +411,12 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
     )))
 }
 
-/// `entry` is an address from the `retry_join` setting of a new Consul server. Returns true if an
-/// agent in Tribune's gossip pool might listen at that address, so that the server could join the
-/// pool too early.
+/// `migrate back` starts new Consul servers, which must not join the agents' gossip pool before
+/// they have Tribune's data. `entry` is an address from the `retry_join` setting of such a server.
+/// Returns true if an agent of that pool might listen at the address.
 ///
-/// An address without a port cannot reach such an agent. Consul 1.8.7 fills in the server's own
-/// gossip port, and `migrate back` has given the server a port that no agent uses.
+/// An address without a port is harmless. Consul adds the server's own gossip port to it (observed
+/// with 1.8.7), and `migrate back` has given the server a port that no agent uses.
 fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     let Some((host, port)) = entry.rsplit_once(':') else {
         return false;

@@ -40,8 +40,11 @@ struct StoredQuery {
     name: String,
 }
 
-/// Creates the prepared query that marks Consul's servers as having received Tribune's data.
-/// Restoring another snapshot into them removes the query.
+/// Records in Consul that its servers have received Tribune's data, so that a later run of `migrate
+/// back` can recognize them. The record is a prepared query with a unique name. A KV key is not
+/// used, because writing one would wake the applications' watches.
+///
+/// A restore deletes the query, so call this again after each restore.
 pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Failure> {
     let problem = "Cannot create a prepared query that marks Consul's servers";
     let query = NewQuery {

@@ -96,10 +96,12 @@ If the command is interrupted, run it again to continue, or add -undo.
 /// The lowest gossip port that `migrate back` picks for the Consul servers that it prepares. It is
 /// close to Consul's default ports, but not one of them.
 const GOSSIP_PORT_MIN: u16 = 8311;
-/// The upper end of the range in which `migrate back` usually picks the gossip port for Consul's
-/// servers. Each migration picks a higher port than any in this range that a pool member uses or
-/// has used. An agent may still try to join an old port, and would then bring the servers into the
-/// pool before they have any data.
+/// The upper end of the range of gossip ports that `migrate back` prefers for Consul's new servers.
+/// The command goes above it only if the range is used up.
+///
+/// Each migration picks a higher port than any in this range that a pool member uses or has used.
+/// An old port must not be reused, because an agent may still be trying to join it. That agent
+/// would bring the new servers into the pool before they have any data.
 const GOSSIP_PORT_USUAL_MAX: u16 = 8399;
 const JOURNAL: &str = "back.journal";
 /// The configuration file for Consul's servers. Its name sorts last, because Consul reads the files
@@ -196,10 +198,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 console.line("Consul's servers serve the datacenter. There is nothing to do.");
                 Ok(())
             }
-            // The operator asks for `-undo`, but there is no progress file, and Tribune already
-            // accepts writes. An earlier `-undo` may have deleted the file, and then been
-            // interrupted while it waited for Consul's agents to see Tribune's servers. So repeat
-            // that wait.
+            // The operator asks to cancel the move back to Consul (`-undo`), but there is no
+            // progress file, and Tribune already accepts writes. An earlier `-undo` may have been
+            // interrupted in its last step. That step waits until Consul's client agents can use
+            // Tribune's servers again. Repeat it before reporting success.
             None if report.mode == Mode::Serving && flags.bool("undo") => {
                 tribune
                     .believable_report(|report| report.has_leader)
@@ -250,9 +252,10 @@ const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and 
 
 /// Returns the error message for a Tribune cluster that refuses writes.
 ///
-/// The cause is usually an unfinished migration. But Tribune servers with `start_in_standby` also
-/// refuse writes after being reinstalled without data. If the cluster looks like that (it is in
-/// `Mode::Withdrawn`, and no Consul server is alive), the message adds how to recover.
+/// The usual cause is an unfinished migration. But the setting `start_in_standby` also makes
+/// servers refuse writes when they start without data, for example after a reinstall. Both causes
+/// can put the cluster into `Mode::Withdrawn`. If it is in that mode and no Consul server is alive,
+/// a migration is unlikely, so the message adds how to recover from a reinstall.
 fn not_serving(report: &ModeReport) -> String {
     let halt = Halt::NotServing;
     if report.mode != Mode::Withdrawn || !servers::alive_in_pool(report).is_empty() {
@@ -272,9 +275,10 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
         .load::<Journal>(JOURNAL)?
         .map(|journal| journal.progress)
     {
-        // A new migration to Tribune is safe in these cases. At `Prepared`, `migrate back` has not
-        // paused Tribune's writes yet. At `Joined`, it has already handed the current data over to
-        // Consul.
+        // A new migration would overwrite Tribune's data with Consul's. That must not happen while
+        // `migrate back` is halfway through copying the data in the other direction. Allow it if
+        // there is no `migrate back` at all (`None`), if that command has not paused Tribune yet
+        // (`Prepared`), or if Consul has already taken over with the current data (`Joined`).
         None | Some(Progress::Prepared | Progress::Joined) => Ok(()),
         Some(Progress::Pausing | Progress::Copied | Progress::Undoing) => Err(Failure::text(
             "A way back is under way. Continue it with `migrate back`, or give it up with \
@@ -351,7 +355,9 @@ async fn refuse_running_consul_servers(flags: &Parsed, report: &ModeReport) -> R
     )))
 }
 
-/// Returns the oldest version of Consul that a member runs, or the newest known one if none does.
+/// Returns the oldest Consul version that any of `members` runs. If none of them runs Consul, there
+/// is no version to restrict us, so this returns `ConsulVersion::NEWEST`, a placeholder that
+/// supports every feature.
 fn oldest_consul_version(members: &[consul::Member], report: &ModeReport) -> ConsulVersion {
     members
         .iter()
@@ -443,14 +449,13 @@ async fn prepare(
         .iter()
         .map(|server| server.name.clone());
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
-    // `migrate back` starts new Consul servers on a different gossip port than the old ones had.
-    // Consul's agents refuse a new port for a member until that member has been marked as failed
-    // for some time (`NEW_PORT_DELAY`). Record when the old servers were marked as failed, so that
-    // we can wait long enough.
+    // `migrate back` starts new Consul servers, on a different gossip port than the Consul servers
+    // that Tribune once replaced. Consul's agents refuse a new port for a member until that member
+    // has been marked as failed for some time (`NEW_PORT_DELAY`). Record when the replaced servers
+    // were marked as failed, so that we can wait long enough.
     //
-    // Normally we have announced their failure just above. If the pool does not list them anymore,
-    // use the time at which `migrate run` announced it, during the migration from Consul to
-    // Tribune.
+    // If the gossip pool still lists those servers, the request above has just marked them, so use
+    // the current time. Otherwise use the time that `migrate run` saved when it stopped them.
     let stopped_ms = match crate::run::last_stop_ms(directory)? {
         Some(last_stop_ms) if report.consul_servers.is_empty() => last_stop_ms,
         _ => wall_ms(),
@@ -486,20 +491,23 @@ struct Ports {
     serf_lan: u16,
 }
 
-/// Chooses a gossip port for Consul's new servers that is not in `used`. Agents may try to join any
-/// port that a member uses or has used, and would then pull the servers into the gossip pool before
-/// they have Tribune's data.
+/// Chooses a gossip port for Consul's new servers. It must not be in `used`, the ports that members
+/// of the gossip pool use or have used, because an agent may still try to join such a port. That
+/// agent would pull the new servers into the pool while they are still empty, and applications
+/// would then read an empty catalog and KV store.
 fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure> {
     let is_new = |port: &u16| *port > 0 && !used.contains(port);
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
         None => {
-            // Earlier runs of `migrate back` have picked their gossip ports in ascending order,
-            // from `GOSSIP_PORT_MIN` up. Find the highest such port that is in `used`, and search
-            // upwards from there.
+            // Choose a gossip port for Consul's new servers. `used` has the ports in the gossip
+            // pool's member list. Each run of `migrate back` picks a higher port than the previous
+            // one, so search upwards from the highest port in `used` that such a run may have
+            // picked.
             //
-            // Do not fill a gap below that port. A port in the gap may have been used by an earlier
-            // run, and some agent's `retry_join` may still name it.
+            // A lower port may have been picked by an earlier run, even if it is not in `used`. An
+            // agent's `retry_join` may still name that port, and would pull the new servers into
+            // the pool before they have any data.
             let last = used
                 .range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX)
                 .next_back();
@@ -541,8 +549,10 @@ const MAY_HAVE_WRITES: &str = "Consul's servers have joined the pool or do not a
     have accepted writes. Start them, and finish the way back without -undo. If they are lost, add \
     -force: Tribune then serves without those writes";
 
-/// Returns whether the Consul servers that were started for `migrate back` have joined Tribune's
-/// gossip pool. It looks only at Tribune's member list, without asking those servers.
+/// Finds out from Tribune's member list whether agents may have used a Consul server. Returns
+/// `Contact::Joined` if the list has any live Consul server, or has one of `new_servers` even as a
+/// failed member. Otherwise returns `Contact::Silent`, which means that there is no sign of such a
+/// server.
 fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
     let mut servers_in_pool = report.consul_servers.iter();
     if servers_in_pool.any(|server| server.alive || new_servers.contains_key(&server.name)) {
@@ -587,9 +597,9 @@ async fn undo(
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
     // We are about to cancel the move back to Consul, and let this Tribune cluster serve Consul's
-    // agents again. In `Mode::Withdrawn`, the cluster has stopped offering its servers to those
-    // agents. Only one Tribune cluster in a gossip pool may serve them, so a second cluster could
-    // take the place of ours. Fail if there is one.
+    // agents again. In `Mode::Withdrawn`, this cluster is hidden from those agents. If the gossip
+    // pool has a second Tribune cluster that is configured to serve them, they might end up using
+    // that one instead of ours. So fail if such a cluster exists.
     //
     // In any other mode, the agents are still using this cluster, so the check is not needed.
     if report.mode == Mode::Withdrawn {
@@ -605,23 +615,23 @@ async fn undo(
         Err(_) => contact_in_pool(&report, &journal.servers),
     };
     check_undo(flags, report.mode, contact, journal.progress)?;
-    // A later `migrate back` will start Consul's servers on a new gossip port. The agents accept
-    // that port only some time after the servers were last in the pool. To compute the wait, the
-    // command may use the saved time at which the migration to Tribune stopped Consul's servers.
+    // Each `migrate back` starts Consul's servers on a fresh gossip port, so that no agent finds
+    // them while they are empty. But Consul refuses a new port for a member until 30 s after that
+    // member has failed, so the command has to wait. It may count that wait from the saved time at
+    // which the migration to Tribune stopped Consul's servers.
     //
-    // If Consul's servers may have been in the pool again since, that saved time would make the
-    // wait too short. Delete it, so that the next `migrate back` waits for the full time.
+    // If those servers may have been in the gossip pool again since then, the saved time is too
+    // early. Delete it, so that the next `migrate back` waits for the full time.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
-    // `migrate back -undo` is about to stop Consul's servers. If the command is interrupted after
-    // that and run again, it will find them unreachable. At the stage `Copied` (Consul has received
-    // Tribune's data), it might then refuse to continue, because it cannot ask them whether they
-    // have accepted writes.
+    // `migrate back -undo` returns to Tribune's data, which would discard any write that Consul has
+    // accepted. At the stage `Copied` (Consul has received Tribune's data), the command therefore
+    // refuses to go on if it cannot reach Consul's servers to rule out such writes.
     //
-    // So change the stage to `Undoing`, which tells the second run that we have stopped those
-    // servers ourselves. No other stage needs this, because only `Copied` treats unreachable
-    // servers as a risk.
+    // We have passed that check, and are about to stop those servers. If the command is interrupted
+    // after that, a second run would find them unreachable, and refuse. So change the stage to
+    // `Undoing`, which tells the second run that we have stopped them ourselves.
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
@@ -646,7 +656,9 @@ async fn undo(
             .iter()
             .all(|in_pool| in_pool.name != *name)
     });
-    // Also stop the Consul servers that are already in the pool.
+    // `journal.servers` lists the Consul servers that we stop below. Add any live Consul server in
+    // the gossip pool, even if `migrate back` did not know of it. If it kept running, agents could
+    // use it instead of Tribune's servers.
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
 
@@ -694,9 +706,9 @@ async fn stop_consul_servers(
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
             // `migrate back -undo` puts Tribune back in charge, so any write that Consul has
-            // accepted would be lost. As long as a Consul server is running, an agent could bring
-            // that server into the gossip pool and send it writes. So while we wait for the servers
-            // to stop, keep checking that none of them has joined the pool.
+            // accepted would be lost. Consul's servers cannot get writes from agents as long as
+            // they are outside the agents' gossip pool. But until they have stopped, they could
+            // still join it. So keep checking, and abort the undo if one has joined.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, watched);
             check_undo(flags, report.mode, contact, journal.progress)?;

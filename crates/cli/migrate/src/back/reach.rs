@@ -171,9 +171,11 @@ impl JoinedServers<'_> {
             return Ok(());
         }
         let finding = format!("{silent} of {total} agents do not answer them by UDP");
-        // We only know how many members did not reply, not which ones. If there are at least as
-        // many as there are Consul client agents, every client may be cut off from the server, so
-        // fail. In a pool without client agents, `clients` is 0, so any missing reply is an error.
+        // To test that agents can reach the gossip port of a Consul server, we have had that server
+        // send a query to all pool members. `silent` of them have not replied, but we do not know
+        // which. If that number is large enough to cover all client agents, a firewall may be
+        // blocking the port, so fail. A smaller number only causes a warning, because a few agents
+        // may simply be down.
         if silent >= clients {
             return Err(self.unreachable(&finding));
         }

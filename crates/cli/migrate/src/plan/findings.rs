@@ -25,8 +25,9 @@ const TESTED: ConsulVersion = ConsulVersion::new(1, 8);
 const RECORDED: ConsulVersion = ConsulVersion::new(1, 21);
 /// From this release on, client agents stream the health of services by default.
 const STREAMING: ConsulVersion = ConsulVersion::new(1, 10);
-/// The longest acceptable time without writes. Vault and Patroni give up their locks after about
-/// this long.
+/// Writes fail for a short time while a migration switches from Consul's servers to Tribune's. If
+/// that outage is expected to last longer than this, `migrate plan` reports it as a problem to fix
+/// first. Vault and Patroni give up their locks after about this long.
 const GAP_MAX: Duration = Duration::from_secs(10);
 const LINE_CHARS_MAX: usize = 96;
 
@@ -177,8 +178,9 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
     for (version, names) in by_version {
         found.push(of_version(version, names));
     }
-    // `survey.entry` is the agent at `-http-addr`. Its own version may reveal Enterprise even if
-    // the versions in the member list do not.
+    // Consul Enterprise cannot be migrated. The loop above has looked for it in the versions from
+    // the gossip member list. As a second source, check the version that the agent at `-http-addr`
+    // (`survey.entry`) reports for itself. Report Enterprise only once.
     let has_reported_enterprise = survey.agents().any(|agent| is_enterprise(agent.version()));
     if is_enterprise(&survey.entry.config.version) && !has_reported_enterprise {
         found.push(Finding::change("Consul Enterprise cannot move."));

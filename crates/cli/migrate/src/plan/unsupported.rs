@@ -90,9 +90,12 @@ impl MeshUsage {
     }
 }
 
-/// Returns the name of a field that is set in `entry`, but that Tribune's servers cannot send to
-/// Consul's agents. It is unknown how Consul's RPC `ConfigEntry.ResolveServiceConfig` encodes these
-/// fields, because no captured Consul traffic contains them. Tribune's own agents do obey them.
+/// Returns the name of a field that is set in `entry`, but that would have no effect on Consul's
+/// agents after the migration.
+///
+/// Those agents get such settings through the RPC `ConfigEntry.ResolveServiceConfig`. We have no
+/// recording that shows how Consul encodes the two fields below in that RPC, so Tribune's servers
+/// leave them out of their reply.
 fn withheld_field(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceDefaults(entry) if entry.upstream_config.is_set() => Some("UpstreamConfig"),
