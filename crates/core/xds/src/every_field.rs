@@ -164,8 +164,9 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     let is_grpc = false;
     let mut inputs = Inputs::new(is_grpc);
     // `of_proxy` below builds no Envoy resources until `inputs` knows the mesh's trust domain. The
-    // domain normally arrives with a certificate. `Update::Revoked` carries it too, so using that
-    // update saves this test from creating a certificate.
+    // domain normally arrives with a certificate. To save creating one, this test sends
+    // `Update::Revoked`, the notice that the proxy's ACL token has lost its permission. That notice
+    // also has a field for the trust domain.
     inputs.take(
         Update::Revoked {
             trust_domain: "test.consul".into(),
@@ -261,11 +262,13 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
     for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
         let is_plain_mesh = position == 0;
         let before = if is_plain_mesh { None } else { outcome(&mesh) };
-        // Choose the baseline: the proxy configuration that results when the field under test is
-        // not set. `before` is that configuration for the current variant of the test mesh. It is
-        // `None` for the unmodified mesh, whose configuration the caller has already computed as
-        // `plain`. It is also `None` if the variant is invalid without the field. Use `plain` in
-        // both cases.
+        // A field is tested by comparing the proxy configurations with and without it. `old` is the
+        // one without the field. It is normally `before`, which was computed for the current
+        // `mesh`.
+        //
+        // `plain`, the configuration for the unmodified test mesh, is used instead in two cases: if
+        // `mesh` is that unmodified mesh, or if `mesh` is invalid without the field and so yields
+        // no configuration.
         let old = before.as_ref().unwrap_or(plain);
         for value in values {
             set(&mut mesh, pointer, value);
@@ -310,7 +313,8 @@ fn check(cases: &[Case]) {
         .lines()
         .collect();
     let mut differences = Vec::new();
-    // `Meta` maps hold free-form labels, which are not settings of a proxy.
+    // Each case tests that setting one field has an effect on a proxy. Skip the entries of `Meta`
+    // maps, which are free-form labels and are not meant to have any effect.
     for case in cases
         .iter()
         .filter(|(pointer, _)| !pointer.contains("Meta/"))

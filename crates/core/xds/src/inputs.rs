@@ -162,17 +162,18 @@ impl Inputs {
         self.pools.iter().filter_map(Pool::deadline).min()
     }
 
-    /// Ends the grace periods that have run out, and returns true if there were any. During a grace
-    /// period, the xDS client keeps its endpoints although their agents are unreachable or may be
-    /// restarting. Afterwards, those endpoints are dropped.
+    /// Ends the grace periods that have run out, and returns true if there were any.
+    ///
+    /// An upstream service can seem to have no healthy instance just because the agents on its
+    /// nodes are restarting or unreachable. The xDS client then keeps its old endpoints for a grace
+    /// period. When that period ends, the endpoints are dropped.
     pub fn expire(&mut self, now: Duration) -> bool {
         let mut has_expired = false;
         for pool in &mut self.pools {
             if pool.deadline().is_some_and(|deadline| deadline <= now) {
-                // When an upstream has no healthy instance, the xDS client may keep its old
-                // endpoints for a grace period. That period has run out for this upstream, so
-                // switch to an empty list. This cannot drop a healthy instance, because
-                // `pool.deadline()` is set only while there is none.
+                // This upstream has had no healthy instance for a whole grace period, during which
+                // the xDS client kept its old endpoints. Replace those endpoints with an empty
+                // list.
                 let no_instances = Vec::new();
                 pool.selection = pool.selection.update(no_instances, now);
                 pool.doubtful_until = None;
@@ -241,8 +242,8 @@ impl Pool {
     ///
     /// There are two kinds of grace period, and at most one is running:
     ///
-    /// - `doubtful_until`: no usable instance has been seen since the client connected. The agents
-    ///   of the instances may just be restarting.
+    /// - `doubtful_until`: the client may have endpoints from an earlier connection, and no usable
+    ///   instance has been seen on this one. The agents of the instances may just be restarting.
     /// - `away_until`: there were usable instances, but their agents have become unreachable. The
     ///   instances themselves may still work.
     fn deadline(&self) -> Option<Duration> {

@@ -29,10 +29,12 @@ pub struct Snapshot {
     /// True while missing resources may still arrive. Nothing is removed from a client during that
     /// time, and a new client waits for its first listeners and clusters.
     pub is_loading: bool,
-    /// True if the agent has deliberately left some resources out of this snapshot, for example
-    /// because the proxy's ACL token was revoked. The client is sent the included resources at
-    /// once, without waiting for the missing ones. It also keeps any other resources that it
-    /// already has.
+    /// True if the agent has deliberately left some resources out of this snapshot. For example, a
+    /// proxy whose ACL token was revoked may still be accepting calls, so it gets new intentions
+    /// but no other updates.
+    ///
+    /// The included resources are sent without waiting for the missing ones. The client keeps its
+    /// old versions of the missing resources, so that it can go on working.
     pub(crate) is_partial: bool,
     /// Allows some listeners to be removed even if this snapshot is incomplete (`is_partial`).
     ///
@@ -122,13 +124,16 @@ pub(crate) struct Resource {
     pub is_placeholder: bool,
     /// True for a cluster whose endpoints are a resource of their own.
     pub needs_endpoints: bool,
-    /// A simpler version of this resource, which is sent if the client rejects the full one.
-    /// Without it, the client would keep its old version, and would miss new intentions that deny
-    /// traffic.
+    /// A version of this resource without the parts that the client might reject, such as an access
+    /// log whose file cannot be opened. It is sent if the client rejects the full resource. The
+    /// client would otherwise keep its old version, and miss new intentions that deny traffic.
     pub fallback: Option<Arc<Resource>>,
-    /// For a TLS secret, the same secret with its file paths written differently. Retries alternate
-    /// between the two forms. If Envoy got identical bytes twice, it would report success without
-    /// trying to read the files again.
+    /// For a TLS secret, the same secret with its file paths written differently, as in
+    /// `dir/./file`.
+    ///
+    /// If Envoy rejects a secret because it cannot read a file, the agent sends the secret again,
+    /// and alternates between the two forms. If Envoy got identical bytes twice, it would report
+    /// success without trying to read the files again.
     pub respelled: Option<Arc<Resource>>,
 }
 

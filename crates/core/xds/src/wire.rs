@@ -168,7 +168,7 @@ pub struct Request {
     /// the complete list.
     pub(crate) subscribe: Vec<String>,
     pub(crate) unsubscribe: Vec<String>,
-    /// The names and versions that the client has from an earlier stream.
+    /// The name and version of each resource that the client still has from an earlier xDS stream.
     pub(crate) known: Vec<(String, String)>,
 }
 

@@ -11,8 +11,8 @@ pub struct Change<T> {
     /// The node of an instance or a check, in lower case.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// The key, the id of the instance or check, or the name of the node in lower case. Together
-    /// with `node`, this identifies the row.
+    /// Identifies the row, together with `node`. For a KV entry, this is the key. For an instance
+    /// or a check, it is the id. For a node, it is the node's name in lower case.
     pub name: String,
     /// The service of an instance or a check.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -55,7 +55,8 @@ pub struct Reset {
 pub struct Bookmark {
     pub index: u64,
     pub known_leader: bool,
-    /// How old the data may be, in milliseconds.
+    /// The time since the server last heard from the leader, in milliseconds. It shows how stale
+    /// the data might be.
     pub last_contact: u64,
 }
 

@@ -35,9 +35,10 @@ pub enum Reader {
     /// `Expect: 100-continue` itself.
     #[default]
     Proxy,
-    /// The client is connected to the agent's HTTP API. More characters in URLs are percent-encoded
-    /// than for a proxy, such as `#`, because Consul's API accepts them as ordinary characters. An
-    /// `Upgrade` header is ignored, because the API never switches protocols.
+    /// The client is connected to the agent's HTTP API. Consul's API accepts characters such as `#`
+    /// as an ordinary part of a URL, but hyper does not. So `RequestLines` percent-encodes these
+    /// too before hyper parses the URL. An `Upgrade` header is ignored, because the API never
+    /// switches protocols.
     Api,
 }
 
@@ -70,8 +71,12 @@ impl RequestLines {
         }
     }
 
-    /// Processes the next bytes from the client. Returns the bytes that hyper should read in their
-    /// place, or `None` if they need no change.
+    /// Scans the next bytes from the client, and percent-encodes the characters in URLs that hyper
+    /// would reject, such as quotes. For a proxy, it also adds an empty `Expect` header where hyper
+    /// would otherwise send `100 Continue` by itself.
+    ///
+    /// Returns the changed bytes, which hyper should read instead of `bytes`. Returns `None` if
+    /// nothing had to change.
     pub fn encode(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         // The output stays `None` until the first change, and then starts as a copy of the bytes
         // before that change. So most requests are never copied.
@@ -98,8 +103,9 @@ impl RequestLines {
             self.advance(part);
             if self.owes_empty_expect {
                 self.owes_empty_expect = false;
-                // hyper only looks at the last `Expect` header, so adding an empty one stops it
-                // from sending `100 Continue` by itself.
+                // The client has sent `Expect: 100-continue`. Only the service instance behind the
+                // proxy can decide whether it wants the body, so hyper must not send `100 Continue`
+                // by itself. hyper looks only at the last `Expect` header, so add an empty one.
                 let encoded = encoded.get_or_insert_with(|| copy_up_to(part_end));
                 encoded.extend(b"expect:\r\n");
             }

@@ -280,7 +280,8 @@ impl LoadBalancer {
         }
     }
 
-    /// Returns the keys of a `watches` block that follows the instances of a service.
+    /// Returns the settings for a `watches` block of the agent's configuration that watches the
+    /// instances of `service`.
     #[deprecated(note = "build the query from `selected` and `datacenter`")]
     pub fn watch(&self, service: &str) -> Map<String, Value> {
         let (tags, filter) = self.selected(service);
@@ -309,7 +310,8 @@ fn check_timeout_units(block: &Value) -> Result<(), SettingsError> {
         return Err(SettingsError::Limit("request_timeout", LimitError::Time));
     }
     // These two timeouts accept a bare number of nanoseconds, so that existing configurations keep
-    // working. But a value below a millisecond was almost certainly meant as seconds.
+    // working. But refuse a number that amounts to less than a millisecond, because it was almost
+    // certainly meant as seconds.
     for name in ["connect_timeout", "response_timeout"] {
         let nanos = block.get(name).and_then(Value::as_u64);
         if nanos.is_some_and(|nanos| (1..NANOS_PER_MILLISECOND).contains(&nanos)) {

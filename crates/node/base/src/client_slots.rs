@@ -20,11 +20,12 @@ const IPV6_NETWORK_MASK: u128 = u128::MAX << 64;
 #[derive(Debug)]
 pub struct ClientSlots {
     slots_max: usize,
-    /// When the limit is reached, an existing connection or stream may be closed to make room for a
-    /// new one. One that is younger than this time is normally spared.
+    /// Each open connection or stream takes one slot. When all `slots_max` slots are taken, an old
+    /// connection may be closed to make room for a new one. A connection that is younger than this
+    /// time is normally spared.
     ///
     /// The exception is for fairness. If client A holds at least two more slots than client B, a
-    /// newcomer from B can displace even a young connection of A.
+    /// new connection from B can displace even a young connection of A.
     protection_time: Duration,
     occupants: Mutex<Occupants>,
 }
@@ -48,8 +49,9 @@ struct Occupant {
 /// until it is dropped.
 #[derive(Debug)]
 pub struct ClientSlot {
-    /// Cancelled when the work that this guard covers must end to make room for newer work. It is
-    /// cancelled from the start if there was no room.
+    /// Cancelled when the holder must close its connection, stream or request, because the limit on
+    /// open ones has been reached and a newer one takes its place. It is cancelled from the start
+    /// if the limit was reached and nothing could be displaced.
     pub ended: CancellationToken,
     slots: Arc<ClientSlots>,
     /// The key of this slot in `Occupants::by_number`.

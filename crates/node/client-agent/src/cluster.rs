@@ -223,8 +223,7 @@ impl Cluster for ClientAgent {
             let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
             // `write.note` holds the writer's address and the reason for the write. A server with
             // an older version of Tribune cannot decode the note, and answers `UnknownRequest`. In
-            // that case, send the write again without the note. If the server is too old even for
-            // ACL tokens, `with_token` then repeats the write anonymously.
+            // that case, send the write again without the note.
             let outcome_with_note = if write.note.is_some() {
                 Some(send(write.clone()).await)
             } else {
@@ -295,9 +294,9 @@ impl Cluster for ClientAgent {
             // tokens. This one needs no such retry, because every version that supports
             // `AgentWork::Call` also supports tokens.
             let work = agent_message::encode(&AgentWork::Call(caller, call));
-            // `admit` refuses a request if too many bytes are already waiting to be answered by the
-            // servers. The limit depends on the priority, and every `ServerCall` gets the same
-            // limit as a write.
+            // Refuse this call if too many bytes of requests are already waiting for the servers.
+            // With the priority of a write, the call may use the whole queue, whereas reads may use
+            // only a part of it.
             self.link.admit(Priority::Write, work.len())?;
             match self.link.request_reply(kind, work.into()).await?.as_ref() {
                 Reply::Called(outcome) => Ok(outcome.clone()),

@@ -59,9 +59,9 @@ impl fmt::Debug for Federation {
 /// that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
-    /// The channel through which `agent` learns the current addresses of the remote datacenter's
-    /// servers. The type is `OwnCluster` because `agent` is an ordinary `ClientAgent`, which treats
-    /// those servers as if they were its own.
+    /// The connection to a remote datacenter reuses the code of a client agent: `agent` is a
+    /// separate `ClientAgent` that treats the remote servers as its own cluster. This channel tells
+    /// it their current addresses.
     servers: watch::Sender<OwnCluster>,
     used_at: Instant,
     _task: AbortOnDropHandle<()>,
@@ -214,7 +214,8 @@ impl Federation {
         list.refreshed_at = Some(Instant::now());
     }
 
-    /// Starts a client for the datacenter `name`. It has no servers until `Link::use_servers`.
+    /// Starts a separate `ClientAgent` that sends requests to the remote datacenter `name`. It
+    /// knows no server addresses until `Link::use_servers` supplies them.
     fn open(self: &Arc<Self>, name: String) -> Link {
         // The caller may be a DNS thread, but the link's tasks must run on the main runtime.
         let _context = self.runtime.enter();

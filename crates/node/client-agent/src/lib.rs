@@ -57,7 +57,8 @@ pub struct ClientAgentConfig {
     pub node: String,
     /// The maximum time that a request waits for a server.
     pub server_wait: Duration,
-    /// Proves to servers that this agent may use their port.
+    /// The TLS settings and gossip keys with which this agent authenticates when it connects to the
+    /// RPC port of a server.
     pub access: Arc<PortAccess>,
     pub metrics: Registry,
     pub permissions: PermissionCache,
@@ -201,8 +202,9 @@ impl ClientAgent {
         self.link.server_returned.notified().await;
     }
 
-    /// Watches for a server that the gossip pool lists for this agent's cluster, but that holds
-    /// the data of another cluster.
+    /// Returns a channel with the address of the server that this agent has most recently rejected
+    /// for belonging to another cluster. That can happen if a server has lost its data but kept its
+    /// name and address, so that the gossip pool still lists it for this agent's cluster.
     pub fn foreign_servers(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.link.dialer.foreign_server.subscribe()
     }
@@ -222,7 +224,9 @@ impl ClientAgent {
         let mut outcome =
             cluster::write_command(&self.link, command.clone(), write.clone(), write_if_owner)
                 .await;
-        // A server of an earlier version does not know `WriteIfOwner`, so fall back to `WriteOf`.
+        // A server with an older version of Tribune does not know `WriteIfOwner`. Fall back to
+        // `WriteOf`. That request also carries `origin`, so a retry is still applied only once. But
+        // its receiver cannot reply that another datacenter has become the primary.
         if let (Err(ClusterError::UnknownRequest), Some(origin)) = (&outcome, origin) {
             let write_of = |command, write| AgentWork::WriteOf(origin, command, write);
             outcome =

@@ -111,8 +111,8 @@ async fn poll_primaries(
         let is_silent = unanswered.iter().any(|silent| silent == name);
         async move {
             if is_silent {
-                // The kind of error does not matter. The code below treats every error as "this
-                // datacenter has not said which one is the primary".
+                // Do not ask a datacenter that was unreachable before, and treat it as if the call
+                // had failed. The kind of error does not matter, because the code below ignores it.
                 Err(ClusterError::NoLeader)
             } else {
                 let call = ServerCall::Copies(Box::new(CopyCall::FederationStatus));
@@ -142,9 +142,9 @@ fn note_followers(
     report.pending.clear();
     for (name, primary) in primaries {
         let follows = primary.as_ref() == Some(&report.datacenter);
-        // A datacenter that reports itself as the primary is independent, and is not expected to
-        // switch to the new primary. That does not apply to the previous primary, which must
-        // switch.
+        // Some datacenters replicate from no other one, and so name themselves as the primary. They
+        // will never switch to the new primary, so do not wait for them. The previous primary also
+        // names itself at first, but it must switch, so it does not count as one of those.
         let is_independent = primary.as_ref() == Some(&name) && name != report.previous;
         if name == report.datacenter {
             // `name` is the datacenter that we are promoting. It should report either itself or the

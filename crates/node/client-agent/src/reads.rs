@@ -101,8 +101,9 @@ impl Reader {
         };
         let answer = match awaited_rows {
             Some(rows) => reading.remember(rows).await,
-            // After a timeout or without a wait, the client gets the current answer. Boxing this
-            // future keeps the memory of each waiting query small.
+            // The query is not a blocking one, or its wait for a change has timed out. Fetch the
+            // current answer. This future is boxed, because its space would otherwise be part of
+            // the enclosing future, and be occupied for the whole wait of each blocking query.
             None => Box::pin(reading.answer(kind)).await,
         };
         if let Err(ClusterError::Denied(denial)) = &answer {

@@ -35,7 +35,9 @@ pub async fn follow_pool(pool: PoolChanges, published: watch::Sender<OwnCluster>
     loop {
         let mut own_cluster = published.borrow().clone();
         let previous_id = own_cluster.id();
-        // Read `knows_pool` before `members`: the member list is complete before the flag is set.
+        // `knows_pool` becomes true once `members` lists the whole gossip pool, and only then may
+        // the agent choose a cluster. Read the flag first. In the opposite order, an incomplete
+        // list could be taken for the complete one.
         own_cluster.is_joining = !*knows_pool.borrow_and_update();
         let is_replaced = replacement.update(
             start.elapsed(),
@@ -76,8 +78,7 @@ pub async fn follow_pool(pool: PoolChanges, published: watch::Sender<OwnCluster>
             name = found.recv() => match name {
                 Ok(name) => replacement.joined(&name),
                 // `found` is a broadcast channel with the names of the agents that `retry_join` has
-                // reached. If this agent's servers are gone, it uses those names to find another
-                // cluster. `Lagged` means that some names were lost. That is harmless, because
+                // reached. `Lagged` means that some names were lost. That is harmless, because
                 // `retry_join` keeps trying until this agent has a server.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,

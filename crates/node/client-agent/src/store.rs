@@ -184,11 +184,14 @@ impl CacheStore {
         }
     }
 
-    /// Computes a new answer to a query from `found`, the agent's copy of some server data. The
-    /// copy may be stale. If it is known to be up to date, use `shared_answer` instead.
+    /// Computes a new answer to a query from `found`, the agent's copy of some server data, which
+    /// may be stale. If the copy is known to be up to date, prefer `shared_answer`, which lets
+    /// identical queries share one answer.
     ///
-    /// The agent also keeps the last answer to each query in `cache.answers`, to serve during a
-    /// server outage. If it has an outdated answer to this query there, this function replaces it.
+    /// The agent also stores the last answer to each query in `cache.answers`, as a fallback for
+    /// when it has given up its copy of the data. If the stored answer was computed from another
+    /// version of the data, this function replaces it, so that the fallback matches what clients
+    /// have last seen.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
         // The query's filter expression has been applied. Free its compiled form, which is large
@@ -360,8 +363,9 @@ impl CacheStore {
             } else {
                 SAVE_ROWS_INTERVAL
             };
-            // Save immediately if an ACL token has gained or lost access to any cached data. Other
-            // changes are saved only once `interval` has passed.
+            // Write the cache to its file immediately if an ACL token has gained or lost access to
+            // any cached data. Otherwise, a restarted agent could load outdated permissions from
+            // that file. Other changes are saved only once `interval` has passed.
             if access_revision != saved_access_revision || saved_at + interval <= now {
                 saved_access_revision = access_revision;
                 saved_data_revision = data_revision;

@@ -62,8 +62,9 @@ impl Export {
         let bytes = size_receiver.await.map_err(|_| ClusterError::Stopping)?;
 
         // A task passes the encoded parts on to the backup's reader, and gives up if the reader
-        // stalls for `EXPORT_PAUSE_MAX`. The encoding thread cannot apply this timeout itself,
-        // because it may outlive the runtime that drives the timers.
+        // stalls for `EXPORT_PAUSE_MAX`. The thread that was started above cannot apply this
+        // timeout itself. It may still be running after the tokio runtime has shut down, and
+        // tokio's timers do not work then.
         let (part_sender, mut part_receiver) = mpsc::channel(1);
         spawn(boxed(async move {
             while let Some(part) = encoded_receiver.recv().await {

@@ -213,8 +213,8 @@ pub struct ClusterLimits {
     pub agent_requests_at_once: u32,
 }
 
-/// Data in this agent's memory that answers queries without waiting, and does not change while it
-/// is in use.
+/// Answers queries from the data that this agent has in memory, without waiting. A server uses a
+/// snapshot of its replicated state, and a client agent uses its cache.
 pub trait Memory: Send + Sync {
     /// Answers a query, or returns `None` if the data in memory is not sufficient. The caller must
     /// then use [`Cluster::ask`].

@@ -89,12 +89,13 @@ pub enum ServerCall {
     /// that did not answer. It reuses the variant `CallOutcome::ExecutedForWatch`, which has a
     /// field for that.
     ExecuteForDns(Box<Execute>, Consistency),
-    /// Lists the datacenter names that several clusters use. This call needs no token.
+    /// Lists the name conflicts that the server sees in gossip: each datacenter name that more than
+    /// one cluster is using. This call needs no token.
     NameConflicts,
     /// Asks what is wrong in the server's datacenter. This call needs no leader.
     Diagnose(Audience),
-    /// Reports the cluster's mode, which says whether it accepts writes (serving) or refuses them
-    /// (standby or withdrawn). If a change of mode is given, applies it first.
+    /// Reports the cluster's mode, which decides whether it accepts writes. If a change of mode is
+    /// given, applies it first.
     Mode(Option<ModeChange>),
     /// Signs a certificate for a Consul agent. The request contains that agent's ACL token. Only a
     /// server may make this call.
@@ -103,9 +104,11 @@ pub enum ServerCall {
     /// less. `Mode` refuses to enable writes in an empty cluster that still waits for its data from
     /// Consul or from a snapshot. This call allows it.
     ForceMode(ModeChange),
-    /// Like `ExecuteForWatch`, but for a prepared query that a mesh proxy uses as an upstream. If
-    /// the query returns sidecars or gateways, the health of the service behind them also counts in
-    /// the decision to fail over. This call needs no leader.
+    /// Runs a prepared query that a mesh proxy uses as an upstream. Like `ExecuteForWatch`, it also
+    /// returns an index on which the caller can wait for changes. If the query returns sidecars or
+    /// gateways, the health of the service behind them also counts in the decision to fail over.
+    ///
+    /// The query runs as a stale read, so this call needs no leader.
     ExecuteForProxy(Box<Execute>),
 }
 
@@ -175,19 +178,23 @@ pub enum CopyCall {
     /// Asks the primary datacenter to step down, so that the datacenter named in the `Claim` can
     /// become the primary.
     HandOver(Claim),
-    /// Asks for a hash of the ACL token with which this datacenter replicates data from others.
+    /// Asks the receiving datacenter for a hash of the ACL token that it uses for replication.
     ///
     /// A datacenter sends this call to the others before it restores a backup. The restore replaces
-    /// its ACL tokens, and the hashes tell it which tokens to keep so that replication goes on
-    /// working.
+    /// the sender's ACL tokens, including those with which the others read from it. The hashes tell
+    /// the sender which tokens to keep, so that their replication goes on working.
     TokenFingerprint,
     /// Asks which other datacenters may still hold old values of the keys under this prefix.
     ///
     /// An operator can erase old values from a key's history in this datacenter. Datacenters that
     /// replicate the key keep those values until the erasure has reached them.
     Unreached(Key),
-    /// Waits briefly until this datacenter has replicated the KV prefix `keys` from the datacenter
-    /// `source`, up to and including `write`. This call needs no token.
+    /// Asks the receiving datacenter to confirm that it has replicated `write`, which the
+    /// datacenter `source` made under the KV prefix `keys`. The sender uses this to check that an
+    /// erasure of old values has arrived.
+    ///
+    /// The receiver waits briefly for the write, and fails if it does not arrive in time. This call
+    /// needs no token, because the reply contains no stored data.
     AwaitWrite {
         source: String,
         keys: Key,
@@ -210,9 +217,9 @@ pub struct PromoteOptions {
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum CopyOutcome {
     Done,
-    /// Says which datacenter is the primary, according to the datacenter that was asked. It is
-    /// `None` until all servers in that datacenter have been upgraded to a version of Tribune that
-    /// records which writes it has replicated from other datacenters.
+    /// Says which datacenter the answering one regards as the primary, and which writes it has
+    /// replicated. Older versions of Tribune do not record those writes, so this is `None` until
+    /// all servers in the answering datacenter have been upgraded.
     FederationStatus(Option<Box<FederationStatus>>),
     Differences(Differences),
     Promotion(Box<Promotion>),

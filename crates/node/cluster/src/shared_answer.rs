@@ -57,8 +57,9 @@ const COPIED_ENTRIES_BYTES_MAX: usize = 128 << 20;
 /// An answer whose rows are larger than this should be encoded on a thread for blocking work.
 const LONG_ROWS_BYTES: usize = 64 << 10;
 
-/// How many serialised forms of one query answer are cached for protocols other than HTTP. When the
-/// cache is full, a new form replaces the oldest.
+/// How many encodings of one query answer are cached for protocols other than HTTP. An answer can
+/// have many, because each method of Consul's RPC protocol, and each variant of its request, has
+/// its own encoding. When the cache is full, a new encoding replaces the oldest.
 const NAMED_ENCODINGS_MAX: usize = 64;
 
 /// How many output formats of the HTTP API, such as compact JSON or gzipped JSON, can be cached for
@@ -112,8 +113,11 @@ impl SharedAnswer {
         })
     }
 
-    /// Returns whether the server that sent this answer knew a leader, and when it last heard from
-    /// it. If this is `None`, report this agent's own values from `ClusterStatus::contact`.
+    /// Returns whether the server that sent this answer to a client agent knew a leader, and when
+    /// it last heard from that leader.
+    ///
+    /// Returns `None` if this agent has computed the answer itself. The caller should then take
+    /// these values from `ClusterStatus::contact`.
     pub fn contact(&self) -> Option<Contact> {
         self.contact
     }

@@ -350,7 +350,9 @@ impl Disk for FileDisk {
         let mut files = self.files();
         let renamed = fs::rename(self.path(from), self.path(to));
         renamed.map_err(|error| translate("rename", from, &error))?;
-        // An open file that had the name `to` has been replaced, so its handle must go either way.
+        // Update the map of open files. The rename has replaced any file that had the name `to`, so
+        // that file's handle must not stay in the map. Overwrite it with the handle of `from` if
+        // that file is open, and remove it otherwise.
         match files.remove(from) {
             Some(open) => files.insert(
                 to.to_owned(),
@@ -385,7 +387,8 @@ impl Disk for FileDisk {
 
     fn is_in_place(&self, name: &str) -> bool {
         let is_in_place = self.with_file(name, OpenFile::is_in_place);
-        // Only `NotFound` proves that the file is gone. Other errors of opening it prove nothing.
+        // Only `NotFound` proves that the file is gone. After any other error, assume that the file
+        // is still in place.
         is_in_place.unwrap_or_else(|error| !matches!(error, DiskError::NotFound { .. }))
     }
 }

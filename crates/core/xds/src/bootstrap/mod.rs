@@ -162,8 +162,9 @@ pub fn for_proxy(
 
 /// Builds what every Envoy bootstrap has: the admin port, and the connection to the agent.
 fn for_envoy(link: &AgentLink, node: Node, admin: SocketAddr) -> EnvoyBootstrap {
-    // Envoy is told to match a repeated header as one joined value, so that a second value cannot
-    // get a request past a rule.
+    // A request may carry the same header several times. Envoy is told to join the values and test
+    // them as one string. If it tested each value separately, a caller could satisfy an intention
+    // by adding a permitted value next to a forbidden one.
     let static_layer = RuntimeFlags {
         regex_size_max: REGEX_SIZE_MAX,
         routes_split_headers: false,

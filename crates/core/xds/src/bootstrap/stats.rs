@@ -131,9 +131,10 @@ fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> St
 
 /// Builds the rules (Envoy's `StatsTag`) by which Envoy extracts labels from the names of metrics.
 ///
-/// `template` is a regular expression with a group of the form `<LABEL:pattern>` for each label.
-/// Each label gets one rule with its own copy of the expression. Envoy removes that copy's first
-/// capture group from the metric's name, and takes the second as the label's value.
+/// `template` is a regular expression. Its outer capture group encloses the text that Envoy removes
+/// from a metric's name. Inside it, each label has a group of the form `<LABEL:pattern>`. Envoy
+/// takes a label's value from the second capture group. So each label gets its own rule, in which
+/// the groups of the other labels do not capture.
 fn extracted_tags(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
     labels_in(template).map(move |label| StatsTag {
         tag_name: format!("{prefix}.{label}"),

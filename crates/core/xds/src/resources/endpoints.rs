@@ -186,8 +186,11 @@ impl Endpoints {
     }
 }
 
-/// Merges the localities of each priority level into one. For a hash ring, gRPC multiplies the
-/// weight of an endpoint by that of its locality, so the weights would otherwise count twice.
+/// Merges the localities of each priority level into one locality of weight 1.
+///
+/// Normally, a locality's weight is the sum of the weights of its endpoints. For a hash ring, gRPC
+/// multiplies the weight of an endpoint by that of its locality, so the endpoint's weight would
+/// count twice.
 pub(super) fn join_localities(assignment: &mut Assignment) {
     // `dedup_by` removes `next` if the closure returns true, so its endpoints are moved first.
     assignment.endpoints.dedup_by(|next, first| {

@@ -9,9 +9,11 @@ use tribune_mesh_model::plan::Role;
 
 use crate::messages::{self, HttpManager, duration};
 
-/// The time limits of Envoy's connections are computed from the lifetime of the proxy's
-/// certificate. If the agent has sent no certificate, they are computed from this value, the
+/// The certificate lifetime that is assumed while the agent has sent no certificate. It is the
 /// default of the setting `LeafCertTTL`.
+///
+/// Envoy's connections may last only for a fraction of the certificate lifetime, so that they do
+/// not outlive the certificate with which they were opened.
 const DEFAULT_CERTIFICATE_LIFE: Duration = Duration::from_secs(72 * 3600);
 /// A TCP connection or a request may last for a tenth of a certificate's lifetime. Certificates are
 /// normally renewed before their last tenth begins, so a connection does not outlive the
@@ -50,7 +52,9 @@ impl Lifetimes {
         duration((self.certificate_life / REUSE_DIVISOR).into()).unwrap_or_default()
     }
 
-    /// How long a TCP connection, or one request, may last.
+    /// Returns how long a proxied TCP connection, or one HTTP request, may last. Envoy checks
+    /// certificates only in the TLS handshake, so without a limit either could go on after a
+    /// certificate has expired.
     pub fn for_streams(self) -> messages::Duration {
         duration((self.certificate_life / STREAM_DIVISOR).into()).unwrap_or_default()
     }

@@ -503,14 +503,15 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // Envoy closes the old listeners whose names start with one of `prefixes`. The proxy was
-        // deregistered, so more listeners must be closed:
+        // The proxy was deregistered, so it must stop accepting incoming calls. Envoy closes the
+        // old listeners whose names start with one of `prefixes`, so add one more prefix:
         //
-        // - A proxy with a service identity closes the listeners for its exposed HTTP paths, but
-        //   keeps those for its upstreams. A sidecar always has an identity. A terminating gateway
-        //   has one if a service is linked to it, and `labels` already covers all its listeners.
-        // - A proxy without an identity closes all listeners. The empty prefix matches every name.
-        //   This includes ingress gateways, whose partial configuration is always empty.
+        // - If the proxy acts for a service (`identities`), close its listeners for exposed HTTP
+        //   paths. A sidecar's upstream listeners stay open, so that its application can still make
+        //   outgoing calls.
+        // - Otherwise, close all listeners, with the empty prefix that matches every name. This is
+        //   also how the listeners of an ingress gateway are closed, because its `plan` is empty
+        //   here.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {
@@ -528,7 +529,8 @@ fn label(listener: &Listener) -> String {
         listener.sites.first()
     };
     match (listener.role, site) {
-        // A terminating gateway, or a listener without a service.
+        // The label `default` is for listeners that do not belong to one particular service: those
+        // of a terminating gateway, and those without any service.
         (_, None) => "default".to_owned(),
         (Role::Inbound, _) => INBOUND.to_owned(),
         (Role::Upstream, Some(site)) => site.service.clone(),

@@ -199,7 +199,9 @@ impl Clusters<'_> {
 /// listener whose cluster name changes. So the name depends neither on the order of the members,
 /// which changes with their health, nor on any other listener.
 fn failover_name(listener: &Listener, members: &[String]) -> Option<String> {
-    // The address must lose its dots, because they separate the parts of a name in Envoy's metrics.
+    // The listener's address becomes part of the cluster's name, which Envoy puts into the names of
+    // metrics. Envoy separates the parts of a metric's name with dots, so the address must not
+    // contain any.
     let address = listener
         .address
         .replace(|character: char| !character.is_ascii_alphanumeric(), "_");

@@ -102,8 +102,9 @@ pub(super) fn without_expressions(site: &Site) -> Option<Site> {
     (safe != *site).then_some(safe)
 }
 
-/// Returns a matcher for the requests that a rule allows, or `None` if the rule allows nothing or
-/// cannot be applied.
+/// Returns a matcher for the requests that the intention `rule` allows, or `None` if it allows
+/// none. An intention also allows none if it has an invalid HTTP condition, or if it has HTTP
+/// conditions although the service does not speak HTTP.
 fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
     let permissions = &rule.permissions;
     let conditions: Vec<_> = permissions
@@ -125,9 +126,9 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
         .map(Run::of)
         .collect();
     if rule.allows {
-        // `rule` is an intention, and its `permissions` allow or deny particular HTTP requests. Its
-        // default for all other requests is to allow them, so add a last entry that allows
-        // everything.
+        // `rule.allows` means that this intention allows the requests that match none of its HTTP
+        // permissions. The first matching entry of `runs` wins, so express that with a last entry
+        // that allows every request.
         runs.push(Run::Allow(None));
     }
     let alternatives = allowed(&runs, guards);
@@ -203,9 +204,11 @@ impl Run {
 fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
     // `runs` is an ordered list of allow and deny rules, in which the first match wins. Envoy's
     // matchers are unordered, so each allow rule must repeat all deny rules before it, and the
-    // output grows quadratically. To avoid that, split a long list in halves. A request is allowed
-    // if the first half allows it, or if the first half does not deny it and the second half allows
-    // it.
+    // output grows quadratically.
+    //
+    // A long list is therefore split in halves. A request is allowed if the first half allows it,
+    // or if the first half does not deny it and the second half allows it. The deny rules of the
+    // first half are then repeated only once for the whole second half.
     if runs.len() > FLAT_RUNS_MAX {
         let (first, second) = runs.split_at(runs.len() / 2);
         let mut second_half: Vec<Principal> = first
@@ -261,9 +264,10 @@ fn request_matcher(condition: &RequestCondition, denies: bool) -> Principal {
         })
     });
     let mut conditions: Vec<Principal> = headers.chain(paths).collect();
-    // If an allow pattern requires a specific suffix, exclude paths that contain `;` or an encoded
-    // separator such as `%2F`. For example, `/[^/]+[.]css` must not allow `/admin;.css`, which an
-    // application may read as `/admin`.
+    // A pattern such as `/[^/]+[.]css` allows paths by how they end. A caller could append that
+    // ending to a forbidden path, as in `/admin;.css` or `/admin%2F.css`, and the application may
+    // read this as a request for `/admin` or something below it. So such a pattern must not allow
+    // paths that contain `;` or an encoded separator.
     if !denies && constrains_suffix(&condition.path.test) {
         conditions.push(not(path(hidden_separators())));
     }

@@ -51,7 +51,8 @@ pub(super) fn table(
     (table, cluster_names)
 }
 
-/// Builds a route that forwards to `clusters`. If there are none, Envoy responds by itself.
+/// Builds a route that forwards to `clusters`. If there are none, Envoy responds by itself: with
+/// 200 if the route is for health probes, and with 503 otherwise.
 fn envoy_route(route: &plan::Route, plan: &Plan, clusters: Vec<ClusterWeight>) -> Route {
     let first_targets: Vec<_> = route
         .splits

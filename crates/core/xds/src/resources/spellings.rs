@@ -79,9 +79,10 @@ pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
 /// Intentions that deny a path use this. For example, the exact path `/a/b` then also matches
 /// `//a%2Fb` and `/a;v=1/b;v=2`.
 pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
-    // Express the matcher as a regular expression, `original`, which is widened below. Only one of
-    // the fields `safe_regex`, `exact` and `prefix` is set. So if there is no regex, joining
-    // `exact` and `prefix` yields whichever of the two is set.
+    // First express the matcher as a regular expression, so that the code below can add other
+    // spellings of the path to it, such as `%2F` for a slash. Only one of the fields `safe_regex`,
+    // `exact` and `prefix` is set. So if there is no regex, joining `exact` and `prefix` yields
+    // whichever of the two is set.
     let original = path
         .safe_regex
         .as_ref()
@@ -121,9 +122,10 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
 /// Widens a header matcher so that it matches any one value of a repeated header. Envoy joins those
 /// values with commas before it matches them.
 pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
-    // This function widens the header test of a deny rule, so that the rule denies more requests.
-    // An inverted test denies the requests whose header does not match, so widening it would deny
-    // fewer. Leave an inverted test as it is.
+    // This function makes the header test of a deny rule match each value of a repeated header, so
+    // that a caller cannot evade the rule by adding a second value. An inverted test denies the
+    // requests whose header does not match. Making it match more would deny fewer requests, so
+    // leave it as it is.
     if header.invert_match {
         return header;
     }
@@ -136,8 +138,9 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
         // it copy everything else unchanged.
         Some(pattern) => rewritten(&pattern.regex, &mut str::to_owned),
         None if !matcher.exact.is_empty() => escape(&matcher.exact),
-        // A test for a substring already finds a match in any value of a repeated header, because
-        // Envoy joins all the values into one string. So return this matcher as it is.
+        // Envoy joins the values of a repeated header into one string. The other kinds of test are
+        // rewritten here, so that they can match a single value within that string. A test for a
+        // substring can do that already, so return it unchanged.
         None if !matcher.contains.is_empty() => return header,
         None => format!(
             "{}{ANYTHING}{}",

@@ -56,16 +56,17 @@ pub(super) fn secrets(certificate: &Certificate) -> [Secret; 2] {
 /// secret. If Envoy cannot read the new file, it keeps using the previous one.
 pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let secrets = file_secrets(target, &str::to_owned);
-    // Envoy may reject a secret, for example because a file is missing. If the retry had identical
-    // bytes, Envoy would wrongly accept it without trying to read the files again. So prepare a
-    // second form for retries, with `dir/./file` in place of `dir/file`.
+    // Envoy rejects a secret if it cannot read the secret's files, and the agent then sends the
+    // secret again later. But if Envoy receives the same bytes twice, it reports success without
+    // trying to read the files again. So prepare a second form of each secret for such retries,
+    // with `dir/./file` in place of `dir/file`.
     let respelled_secrets = file_secrets(target, &with_dot_segment);
     for (secret, respelled_secret) in secrets.zip(respelled_secrets) {
         let mut resource = Resource::from(secret.packed());
-        // Attach a second copy of the secret, whose file paths are spelled differently. It is sent
-        // when the secret has to be sent again, to force Envoy to read the files once more. Give
-        // the copy the same version as the original, so that Envoy counts as up to date with either
-        // one.
+        // Attach a second form of the secret, with its paths written as `dir/./file`. Envoy skips
+        // reading the files if it receives the same bytes twice, so this form is sent when Envoy
+        // must read them again, as after a rejection. Both forms get the same version, so that
+        // Envoy counts as up to date with either one.
         let respelled = Resource {
             version: resource.version.clone(),
             ..Resource::from(respelled_secret.packed())
@@ -85,8 +86,11 @@ fn with_dot_segment(path: &str) -> String {
     }
 }
 
-/// Returns a target's secrets for its CA file and its client certificate, in that order. Each path
-/// is passed through `spell_path`.
+/// Returns the secrets with which a terminating gateway connects to one service: first for the CA
+/// file, and then for the client certificate.
+///
+/// `spell_path` decides how file paths are written in the secrets. Writing `dir/./file` for
+/// `dir/file` makes Envoy treat a secret as changed, and read its files again.
 fn file_secrets(
     Target { files, source, .. }: &Target,
     spell_path: &dyn Fn(&str) -> String,
@@ -199,9 +203,12 @@ fn is_valid_sni(name: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
-/// Returns the TLS settings for the instances behind a terminating gateway, or `None` if the target
-/// has no CA file. If the target has no server name, these settings accept any certificate from the
-/// CA, and the caller must then call [`verify_host_names`].
+/// Returns the TLS settings with which a terminating gateway connects to the instances of `target`,
+/// or `None` if no CA file is configured for them.
+///
+/// If no server name is configured either, these settings accept any certificate from the CA. The
+/// caller must then call [`verify_host_names`], which makes Envoy check each certificate against
+/// the host name in the instance's address.
 pub(super) fn to_outside(target: &Target) -> Option<TransportSocket> {
     let expected_name = Some(target.server_name.as_str()).filter(|name| !name.is_empty());
     let has_ca = target.files.ca.is_some();

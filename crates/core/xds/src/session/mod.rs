@@ -66,8 +66,8 @@ struct DueResources {
     /// that they refer to.
     ///
     /// While this is false, the client is not told to remove old listeners or clusters, because
-    /// their replacements may be among the resources that are held back. Nor is it sent an empty
-    /// first list of listeners or clusters, because it would start without a configuration.
+    /// their replacements may be held back. A new client is not sent an empty first response
+    /// either, which would make it start without a configuration.
     is_all_sendable: bool,
 }
 
@@ -157,7 +157,8 @@ impl Session {
                 .entry(kind)
                 .or_default()
                 .record(&response);
-            // Envoy uses a changed cluster only after it has received its endpoints again.
+            // When a cluster changes, Envoy waits for a new list of the cluster's endpoints before
+            // it uses the cluster. So send the endpoints again, even if they are unchanged.
             if kind == Clusters
                 && let Some(endpoints) = self.subscriptions.get_mut(&Endpoints)
             {
@@ -330,7 +331,8 @@ impl Session {
             .cloned()
             .collect();
 
-        // The first response for listeners or clusters is sent even if it is empty.
+        // A new client waits for its first list of listeners and its first list of clusters before
+        // it starts. So send each of these even if it is empty.
         let must_answer_first = is_first && is_all_sendable;
         let has_news = !resources.is_empty() || !removed.is_empty() || must_answer_first;
         // In the state-of-the-world protocol, a response would delete the resources that a partial
@@ -358,7 +360,9 @@ impl Session {
                 }
             }
         } else {
-            // A resource that was rejected before is sent alone, so that it cannot hold up others.
+            // The client accepts or rejects a response as a whole. So a resource that it has
+            // rejected before is sent in a response of its own, where a second rejection cannot
+            // affect other resources.
             let mut rejected = resources.remove_if(|name, _| subscription.has_rejected(name));
             if resources.is_empty()
                 && removed.is_empty()
@@ -441,8 +445,12 @@ impl Session {
         }
     }
 
-    /// Returns what to send for a resource that no longer exists, but that the client still
-    /// subscribes to: an empty placeholder, or the endpoints that the client was last sent.
+    /// Returns what to send for a deleted resource to which the client still subscribes, or `None`
+    /// if nothing needs to be sent.
+    ///
+    /// The route table of an inbound listener is replaced with an empty one, so that open
+    /// connections cannot go on using outdated intentions. Envoy waits for a response about
+    /// endpoints, so it gets the list that it was last sent, or an empty list if it was sent none.
     fn stand_in_for_deleted(
         &self,
         kind: ResourceType,
@@ -451,9 +459,10 @@ impl Session {
         snapshot: &Snapshot,
     ) -> Option<Arc<Resource>> {
         let empty = match (kind, held) {
-            // Connections on a removed inbound listener keep using its route table, which contains
-            // the intentions. Send an empty table, or else callers that are denied later could
-            // still make requests.
+            // An inbound listener has been removed, but its open connections keep using its route
+            // table, which contains the intentions. The agent does not update that table any more,
+            // so a caller that is denied later could still make requests. Send an empty table,
+            // which routes no requests.
             (Routes, _) if name.ends_with(INBOUND) => message!(RouteTable { name }).packed(),
             // The client still subscribes to endpoints that have been deleted, and must get a
             // response: Envoy accepts no further cluster updates while a cluster is waiting for its
@@ -513,13 +522,12 @@ impl Session {
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
-        // Decide whether the client has finished loading this cluster's endpoints. It must have
-        // answered a list of endpoints for the cluster. A rejection counts as an answer, so that a
-        // rejected list does not block other resources forever.
+        // The client has loaded this cluster's endpoints once it has accepted or rejected a list of
+        // them. A rejection counts too, so that a bad list does not block other resources forever.
         //
-        // The client may have answered only `placeholder`, an empty list that it was sent while the
-        // cluster was briefly missing. That is enough only if the real list is identical, because
-        // an identical list will never be sent.
+        // An empty `placeholder` list does not count, because the real list is still to come. But
+        // if the real list is the same as the placeholder, it will never be sent, so there is
+        // nothing to wait for.
         let has_endpoints = has_answered(Endpoints)
             && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version));
         let awaits_endpoints = resource.needs_endpoints && !has_endpoints && !is_rejected;
@@ -541,11 +549,13 @@ impl Session {
                         subscription.unanswered.is_none() && subscription.rejection.is_none();
                     is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
                 }
-                // The client has not subscribed to this resource type on this stream. It may have
-                // just reconnected, and still be using old listeners or routes. So assume that it
-                // is up to date only if it has no reason to subscribe: `snapshot` has no resources
-                // of this type, or has no listeners. Clients request routes only for their
-                // listeners.
+                // The client has not subscribed to this resource type yet. It may have just
+                // reconnected, and still have old listeners or routes that use old clusters. So it
+                // normally does not count as having the current ones.
+                //
+                // The exception is a client that has no reason to subscribe, because `snapshot` has
+                // no resources of this type. A client requests routes only for its listeners, so a
+                // snapshot without listeners is such a case too.
                 None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
             })
     }

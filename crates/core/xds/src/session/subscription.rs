@@ -156,9 +156,10 @@ impl Subscription {
     /// Marks the resources of the last response as rejected by the client. `removed_names` are the
     /// resources that the response told the client to remove.
     ///
-    /// Where the protocol allows it, this also schedules a retry. Several rejected resources are
-    /// sent again one at a time, to find the faulty one. A single rejected resource is followed by
-    /// its simpler substitute, if it has one.
+    /// This also schedules a retry, unless every response must list all resources (`is_whole`).
+    /// Several rejected resources are sent again one at a time, to find the faulty one. For a
+    /// single rejected resource, its `Resource::fallback` is sent if it has one, such as a listener
+    /// without its access log.
     fn note_rejection(&mut self, reason: &str, removed_names: Vec<String>, is_whole: bool) {
         let sent: Vec<_> = self
             .held
@@ -251,11 +252,12 @@ impl Subscription {
             })
     }
 
-    /// Returns the form of `resource` to send next.
+    /// Returns the form of `resource` to send next, which is normally `resource` itself.
     ///
-    /// Envoy does not read a TLS secret's files again if it gets identical bytes twice. So a secret
-    /// has a second form, `respelled`, in which the paths are written as `dir/./file`. That form is
-    /// returned if the client was last sent the normal one.
+    /// A TLS secret is sent again when Envoy should retry reading its files, for example because
+    /// one was missing. But Envoy skips the reading if it gets identical bytes twice. So a repeated
+    /// secret is sent in its second form, `respelled`, in which the paths are written as
+    /// `dir/./file`.
     pub fn next_spelling(&self, name: &str, resource: &Arc<Resource>) -> Arc<Resource> {
         let last = self.held.get(name).and_then(|held| held.resource.as_ref());
         let is_repeated = last.is_some_and(|last| last.body == resource.body);

@@ -23,8 +23,8 @@ pub struct Usage {
     /// The text of a policy that allows everything in `uses`.
     pub rules: String,
     pub uses: Vec<Use>,
-    /// Each agent counts which permissions a token uses. This is the time at which the last of the
-    /// reporting agents began to count, so earlier uses may be missing from `uses`.
+    /// The time since which all reporting agents have been counting the permissions that tokens
+    /// use. Uses before that time may be missing from `uses`.
     pub complete_since: GoTime,
     /// The node names of the agents that have not reported which permissions tokens use. Requests
     /// to those agents are missing from `uses`.

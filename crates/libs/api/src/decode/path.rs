@@ -13,7 +13,7 @@ use super::parse::shown as truncated;
 pub(super) enum ValuePath<'p> {
     /// The whole body.
     Body,
-    /// A field of the struct whose name is `of`.
+    /// A field of a struct. `of` is the name of the struct, and `name` is the name of the field.
     Field {
         within: &'p ValuePath<'p>,
         of: &'static str,
@@ -42,12 +42,9 @@ struct GoField {
     struct_name: &'static str,
     /// The names of the fields that lead to the value, joined with dots.
     path: String,
-    /// True if `path` is too short to locate the value exactly, so that the error message should
-    /// also give the full path.
-    ///
-    /// `path` imitates Consul's error messages, which come from Go's JSON decoder. They omit list
-    /// indexes and map keys. For some types, they also replace the outer field names with the word
-    /// `Alias`.
+    /// True if the field `path` leaves out some steps, such as a list index or a map key. It does
+    /// so to match Consul's error messages. The error message then also gives the exact location of
+    /// the invalid value, as in `(at Checks[1].Name)`.
     omits_steps: bool,
 }
 
@@ -92,9 +89,9 @@ impl ValuePath<'_> {
     /// Converts this path to the form in which Consul's JSON errors name a field. That form has
     /// only field names, so `Checks[1].Name` becomes `Checks.Name`.
     ///
-    /// The structs listed in `ALIASED` are a special case. If the path leads through one of them,
-    /// the field names before that struct are replaced by the word `Alias`, as in `Alias.Port`. The
-    /// `struct_name` of the result is then empty.
+    /// For a field within one of the structs in `ALIASED`, Consul's errors show no struct name, and
+    /// start the path with the word `Alias`, as in `.Alias.Port`. The result imitates that, so that
+    /// Tribune's messages match.
     fn go_field(&self) -> GoField {
         let mut field = GoField::default();
         let mut is_inside_alias = false;
@@ -134,8 +131,9 @@ impl ValuePath<'_> {
     }
 }
 
-/// Go decodes these types through an anonymous struct. In its error messages, the path therefore
-/// restarts at each of them, with `Alias` as its first step.
+/// The types whose fields Consul's JSON errors name in a special way. Such an error shows no struct
+/// name and none of the enclosing fields, and puts the word `Alias` before the field, as in
+/// `.Alias.Port`. Tribune's errors imitate that.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts agent/registration.txt, agent/types.txt.
 const ALIASED: [&str; 3] = ["ServiceDefinition", "CheckDefinition", "CheckRegistration"];

@@ -109,8 +109,9 @@ pub struct KeysOrigin {
 pub struct NodeKeysWithOrigin {
     #[serde(flatten)]
     pub keys: NodeKeys,
-    /// The cluster that the keys come from. `None` if the agent or its server runs an older version
-    /// of Tribune, which does not report this.
+    /// Identifies the cluster from which `keys` were read, so that a caller can notice when the
+    /// cluster has been rebuilt or restored. `None` if the agent or its server runs an older
+    /// version of Tribune, which does not report this.
     pub origin: Option<KeysOrigin>,
 }
 
@@ -120,9 +121,9 @@ pub struct NodeKeysWithOrigin {
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysVersion {
     pub index: u64,
-    /// The ids of the staged rollouts whose new values the node uses in place of the values in the
-    /// KV store. A staged rollout is a write of many keys that some nodes receive early, before it
-    /// is written to the KV store.
+    /// The ids of the staged rollouts whose values this version includes. A staged rollout is a
+    /// write of many keys (a push) that some nodes receive early, before it is written to the KV
+    /// store.
     pub pushes: Vec<u64>,
 }
 
@@ -139,13 +140,14 @@ pub struct SyncStatus {
     /// The SHA-256 hash of the data that this task last delivered. A task delivers the KV values
     /// under `prefix` either by writing them to files or by passing them to a program that it runs.
     pub hash: String,
-    /// Says which KV values this task could not write to its files or pass to its program. The
+    /// The version of the KV keys that could not be written to files or passed to the program. The
     /// field `error` gives the reason.
     ///
-    /// - `None` means that nothing has failed, or that the error is temporary.
-    /// - A `KeysVersion` with index 0 means that the task would fail with any values, for example
-    ///   because it may not read the keys.
-    /// - Any other `KeysVersion` identifies the state of the keys with which the task has failed.
+    /// - `None` means that nothing has failed. It is also used for a temporary error, because a
+    ///   retry may still succeed.
+    /// - A `KeysVersion` with index 0 means that no version can succeed, for example because the
+    ///   ACL token may not read the keys.
+    /// - Any other `KeysVersion` is the version that has failed.
     pub failed: Option<KeysVersion>,
     pub error: String,
 }

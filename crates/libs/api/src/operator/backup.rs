@@ -56,7 +56,8 @@ pub struct TokenChanges {
     /// The tokens that the restore adds, because they are in the backup but not in the cluster.
     /// This includes tokens that were deleted after the backup was taken.
     pub added: Vec<String>,
-    /// The tokens whose auth method the restore removes, but which still work afterwards.
+    /// The tokens that remain valid after the restore, although the restore removes the auth method
+    /// that issued them. They are listed so that the operator can replace and delete them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without_method: Vec<String>,
     /// The agents that did not say in time which tokens they use. They may depend on a token that
@@ -83,9 +84,8 @@ pub struct TokenChanges {
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnreportedAgent {
     pub node: String,
-    /// This agent did not answer when it was asked, for this restore, which ACL tokens it uses. The
-    /// field is true if the leader still has a list of tokens that the agent sent on an earlier
-    /// occasion. The restore then keeps the tokens in that list.
+    /// True if the leader still has an earlier list of the ACL tokens that the agent on `node`
+    /// uses. The restore then keeps the tokens in that list, so that the agent is not locked out.
     pub has_earlier_report: bool,
 }
 

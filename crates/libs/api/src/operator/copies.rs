@@ -53,8 +53,9 @@ pub enum Side {
     /// The datacenter that the data is replicated from wins. Its rows overwrite those of the
     /// replicating datacenter.
     Source,
-    /// Resolves a difference in favor of the replicating datacenter. Its rows overwrite those of
-    /// the datacenter that it replicates from.
+    /// The operator prefers the version in the replicating datacenter. Where a row differs between
+    /// the two datacenters, that version overwrites the one in the datacenter that the data is
+    /// replicated from.
     Copy,
 }
 

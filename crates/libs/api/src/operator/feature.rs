@@ -50,7 +50,8 @@ pub struct FeatureGate {
     /// Whether the feature is configured to be on. This is the default unless somebody has changed
     /// the setting.
     pub desired_enabled: bool,
-    /// Whether the feature is actually on.
+    /// Whether the feature is on right now, as opposed to merely being configured to be on
+    /// (`desired_enabled`). In Tribune, the two are always equal.
     pub effective_enabled: bool,
     /// True if all servers run at least `min_version`.
     pub eligible: bool,
@@ -64,8 +65,8 @@ pub struct FeatureGate {
     pub reason: String,
     /// The index at which the on/off setting of any feature was last changed.
     pub policy_index: u64,
-    /// The index at which it was last decided whether the feature is actually on
-    /// (`effective_enabled`). In Tribune, it always equals `policy_index`.
+    /// The index of the state that `effective_enabled` reports. Tribune applies an on/off setting
+    /// at once, so this always equals `policy_index`, the index at which a setting last changed.
     pub status_index: u64,
 }
 

@@ -44,7 +44,8 @@ pub struct Certificates {
     pub expiring_nodes: BTreeMap<String, String>,
 }
 
-/// The whole answer of `/v1/operator/certificates`, with the fields that [`Certificates`] lacks.
+/// The response of `/v1/operator/certificates`: the agent's [`Certificates`], and the root
+/// certificate with which the built-in CA signs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]

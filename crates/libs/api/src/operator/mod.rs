@@ -111,7 +111,8 @@ pub struct AutopilotConfiguration {
     pub modify_index: u64,
 }
 
-/// 200 milliseconds, in nanoseconds.
+/// The default for how long the leader may hear nothing from a server before autopilot counts that
+/// server as unhealthy: 200 milliseconds.
 const LAST_CONTACT_THRESHOLD_DEFAULT: GoDuration = GoDuration(200_000_000);
 
 impl Default for AutopilotConfiguration {
@@ -202,9 +203,15 @@ pub struct Election {
     /// The previous leader. Empty if the current leader has known no other since it started.
     pub previous: String,
     pub since: GoTime,
-    /// The cause of the election: `start`, `silence`, `requested`, `leaves`, `stalled-disk`,
-    /// `full-disk` or `unwritable-disk`. It is `handed-over` if the previous leader ran an older
-    /// version, which gives no reason.
+    /// Why the election was held:
+    ///
+    /// - `start`: the elected server had known no leader since it started.
+    /// - `silence`: the previous leader was silent for an election timeout.
+    /// - `requested`: an operator asked the previous leader to hand over its leadership.
+    /// - `leaves`: the previous leader was stopping or leaving the cluster.
+    /// - `stalled-disk`, `full-disk` or `unwritable-disk`: the previous leader had this problem.
+    /// - `handed-over`: the previous leader handed over its leadership without giving a reason, as
+    ///   older versions of Tribune do.
     pub cause: String,
 }
 

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The path of the route.
+/// The URL path at which the HTTP API reports and changes whether the cluster accepts writes.
 pub const PATH: &str = "/v1/operator/mode";
 
 /// The response to `GET` and `PUT` of `operator/mode`. It says whether the cluster accepts writes,
@@ -14,18 +14,20 @@ pub struct ModeReport {
     pub mode: Mode,
     /// The index at which the `mode` field last changed, or 0 if it has never changed.
     pub index: u64,
-    /// Whether the cluster accepts writes. This is false unless `mode` is `Serving`. It is also
-    /// false while Consul's servers in the same gossip pool could elect a leader of their own.
+    /// Whether the cluster accepts writes. This is false unless `mode` is `Serving`.
+    ///
+    /// During a migration, Consul's servers share a gossip pool with Tribune's, and only one of the
+    /// two products may accept writes. So this is also false while Consul's servers could elect a
+    /// leader.
     pub accepts_writes: bool,
     /// False if the answering server knows no leader. The `mode` that it reports may then be out of
     /// date.
     pub has_leader: bool,
-    /// The index at which the most recently restored backup was taken. Restoring only a part of a
-    /// backup, such as a KV prefix, does not update this field.
+    /// The index at which the most recently restored full backup was taken. A migration from Consul
+    /// reads this to verify that Consul's data has arrived.
     ///
-    /// The index is stored in the same record as the `mode` field, and that record is created when
-    /// `mode` is first set, for example to `Standby` during a migration. A restore before that time
-    /// leaves this `None`.
+    /// Restores are recorded only once the field `mode` has been set for the first time, as it is
+    /// at the start of a migration. Until such a restore, this is `None`.
     pub restored_backup_index: Option<u64>,
     /// Tribune's servers in the gossip pool, sorted by name. Failed servers that this cluster has
     /// removed are omitted.
@@ -96,9 +98,12 @@ pub struct ModeChange {
     /// (refuse writes, and hide from Consul's agents). That cluster already refuses writes, and it
     /// stays hidden.
     pub mode: Mode,
-    /// The names of Consul's servers that the caller has stopped. All agents are immediately told
-    /// that these servers are down. A change to `Serving` must list each of Consul's servers that
-    /// gossip still considers alive.
+    /// During a migration, the names of Consul's servers that the caller has stopped. All agents
+    /// are immediately told that these servers are down.
+    ///
+    /// Consul and Tribune must not both accept writes. So a request that enables writes
+    /// (`Mode::Serving`) is refused unless it lists each of Consul's servers that gossip still
+    /// considers alive.
     #[serde(default)]
     pub stopped: Vec<String>,
 }

@@ -73,7 +73,9 @@ impl Schema {
     }
 }
 
-/// A deserializer that returns default values and records the requested types.
+/// A fake deserializer that discovers the structure of a type. It reads no input, and answers each
+/// request of the type's `Deserialize` implementation with a default value. It records which types
+/// were requested, and the `Schema` is built from those records.
 #[derive(Clone, Copy)]
 struct TypeRecorder<'w> {
     /// The cell in which this deserializer records the type of the value that is being
@@ -117,8 +119,9 @@ impl<'w> TypeRecorder<'w> {
         Some(fields)
     }
 
-    /// Returns a fake map with one entry for each of `fields`. When serde deserializes an entry's
-    /// value, the type that it asks for is stored in that field's `found` cell.
+    /// Returns a fake map with one entry for each of `fields`, in order to discover the type of
+    /// each field. When serde deserializes an entry's value, it asks for a certain type, such as a
+    /// string. That type is stored in the field's `found` cell.
     fn values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
         MapDeserializer::new(fields.iter().map(move |OpenField { names, found }| {
             let name = names.first().copied().unwrap_or_default();
@@ -251,9 +254,9 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
 
 /// Groups serde's flat list of field names and aliases by the field that they refer to.
 ///
-/// serde lists the names of each field in sorted order, and this function keeps that order. So a
-/// group does not necessarily start with the name under which the field is serialised. It normally
-/// does, but only because a name such as `SocketPath` sorts before an alias such as `socket_path`.
+/// Users of the schema take the first name in a group for the field's name in the HTTP API. serde
+/// sorts the names of each field, so this works only if that name sorts before its aliases, as
+/// `SocketPath` sorts before `socket_path`.
 fn by_field(names_and_aliases: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     let mut fields: Vec<Vec<&str>> = Vec::new();
     for name in names_and_aliases {

@@ -96,8 +96,9 @@ fn readings(path: &str) -> BTreeSet<String> {
         // This step imitates a backend that simplifies the path before it decodes `%` escapes. Such
         // a backend drops `;parameters`, merges repeated slashes, and resolves `.` and `..`.
         |path| without_dots(&merged(&without_parameters(path))),
-        // This step decodes `%` escapes, which can reveal a new `;`, `/` or `..` in the path. The
-        // steps after it deal with each of those in turn.
+        // This transformation decodes `%` escapes, which can reveal a new `;`, `/` or `..` in the
+        // path. A backend may then simplify the decoded path, so the next entries of this list drop
+        // `;parameters`, merge slashes and resolve dots once more.
         |path| recoded(path, |byte| byte.is_ascii_graphic()),
         without_parameters,
         merged,

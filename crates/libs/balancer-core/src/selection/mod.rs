@@ -57,7 +57,8 @@ pub struct Request<'a> {
     pub random: u64,
     /// The hash of the request's key, which only [`Policy::Hash`] uses.
     pub key: u64,
-    /// The ids of the instances that have already failed this request.
+    /// The ids of the instances to which this request has already been sent without success. A
+    /// retry avoids them.
     pub tried: &'a [String],
 }
 
@@ -78,14 +79,15 @@ impl Selection {
         }
     }
 
-    /// Returns the nodes that may have left the cluster because their agents are restarting. These
-    /// nodes had an instance in use and a running agent at the previous update, but are missing
-    /// from `rows`, the new `health/service` response.
+    /// Returns the nodes whose agents might be restarting. These nodes had an instance in use and a
+    /// running agent at the previous update, but are missing from `rows`, the new `health/service`
+    /// response.
     ///
-    /// Look these nodes up in the catalog, and pass those that are missing there too to
-    /// [`Selection::follow`]. That method keeps their instances in use for a while if the service
-    /// has no healthy instance. If `rows` has a healthy instance, no lookups are needed, and the
-    /// result is empty.
+    /// An agent that leaves the cluster for a restart takes its whole node out of the catalog,
+    /// although its instances keep running. So look these nodes up in the catalog, and pass those
+    /// that are gone to [`Selection::follow`]. That method keeps their instances in use for a while
+    /// if the service has no healthy instance. If `rows` has a healthy instance, no lookups are
+    /// needed, and the result is empty.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         if rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();
@@ -153,8 +155,11 @@ impl Selection {
         selection
     }
 
-    /// Builds a `Selection` from the healthy instances in `rows`. If there are none, it temporarily
-    /// keeps the previous instances whose agents may only be restarting or unreachable.
+    /// Builds a `Selection` from the healthy instances in `rows`.
+    ///
+    /// An instance can keep working while its agent is restarting or unreachable. So if `rows` has
+    /// no healthy instance, the previous instances with such an agent stay in use for up to
+    /// `AWAY_TIME_MAX`. `away_instances` decides which those are.
     fn rebuild_from_rows(
         &self,
         rows: &[&CheckServiceNode],
@@ -194,10 +199,10 @@ impl Selection {
             .filter(|(instance, _)| !away_ids.contains(instance.id.as_str()))
             .collect();
         Selection {
-            // The service has no healthy instance. `away` lists the instances that may still work,
-            // because their agents might only be restarting. `update_all` builds a selection that
-            // uses them like healthy instances, with no time limit. Add the deadline after which
-            // the balancer must stop using them.
+            // The service has no healthy instance. The instances in `away` may still work, because
+            // the catalog also drops or fails an instance while its agent restarts. `update_all`
+            // makes the balancer use them like healthy ones. This field sets the time at which it
+            // must stop doing so.
             away_until: Some(away_until),
             ..self.update_all(away, excluded, now)
         }
@@ -223,10 +228,10 @@ impl Selection {
             (Some(row), _) => Instance::is_unchecked(row),
             (None, AgentState::NoneOrFailed) => false,
             (None, AgentState::Running) => departed_nodes.contains(&target.instance.node),
-            // Keep using this instance, although the catalog does not list it. Its agent has left
-            // the cluster, and may be restarting. A restarted agent registers its node first and
-            // its services a little later. So even if the node is back without the instance, that
-            // does not prove that the instance was deregistered.
+            // At an earlier update, this instance vanished from the catalog because its agent left
+            // the cluster, perhaps to restart. Keep using the instance until `away_until`, even if
+            // its node has reappeared meanwhile. A restarted agent registers its node first, and
+            // its services a little later.
             (None, AgentState::LeftGracefully) => true,
         };
         self.targets()
@@ -244,8 +249,6 @@ impl Selection {
     /// Returns a selection that sends requests to `instances`, like [`Selection::update`]. In
     /// addition, `out` lists the instances that must get no requests, each with the reason. The
     /// returned `Selection` still tracks those, so that their statistics are not lost.
-    ///
-    /// The selection uses `instances` without a time limit, even if `self` had one.
     #[must_use]
     pub fn update_all(
         &self,
@@ -562,10 +565,10 @@ const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
 /// The maximum number of nodes that the balancer looks up in the catalog after all healthy
 /// instances of a service have disappeared.
 ///
-/// Looking up an instance's node shows why the instance is gone. If the node is still there, the
-/// instance was deregistered. If the node is gone too, its agent might just be restarting, so the
-/// balancer keeps using the instance. A few lookups are enough, because the service stays available
-/// as long as one working instance is kept.
+/// The lookup shows why an instance is gone. If its node is still there, somebody has deregistered
+/// the instance. But an agent that leaves the cluster for a restart removes its whole node, while
+/// the instance keeps running. So if the node is gone too, the balancer keeps using the instance
+/// for a while. A few lookups are enough, because one working instance keeps the service available.
 const LOOKUPS_MAX: usize = 16;
 /// How many times the balancer tries round robin or least requests on one group of instances, such
 /// as those in its own zone. A try fails if the chosen instance cannot take the request. If all

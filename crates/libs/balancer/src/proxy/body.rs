@@ -65,9 +65,12 @@ pub struct Lease {
     pub open: OpenRequest,
 }
 
-/// Who may reuse an HTTP/1.1 connection to an instance once its response is complete.
+/// Says which clients may reuse an HTTP/1.1 connection to an instance after its response: all of
+/// them, one, or none. Reuse is restricted because some authentication schemes log in the whole
+/// connection, and not just one request.
 pub enum Owner {
-    /// The connection returns to the pool that all clients of the thread share.
+    /// Any client may reuse the connection to the instance. After the response, the connection goes
+    /// back to this thread's pool of idle connections.
     Everybody(Rc<Upstreams>),
     /// The connection has carried one client's NTLM or Negotiate credentials, which authenticate
     /// the whole connection. Only that client may reuse it.
@@ -161,9 +164,9 @@ impl ResponseBody {
                 logins.keep(service, connection);
             }
             (InstanceBody::Http2(body), _) if !aborts_upload => body.continue_upload(),
-            // In the remaining cases, `body` is simply dropped. For HTTP/2, that aborts the upload
-            // of the request's body. For HTTP/1, it closes the connection to the backend, which is
-            // intended, because this connection must not be reused.
+            // Dropping `body` does the right thing in the two remaining cases. For HTTP/2, it
+            // aborts an unfinished upload that the backend has refused. For HTTP/1, it closes a
+            // connection that no client may reuse (`Owner::Nobody`).
             _ => {}
         }
     }

@@ -126,9 +126,10 @@ impl Worker {
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            // Close the idle connections to addresses at which no service instance is left. For the
-            // services in the balancer's own settings, the pools know those addresses themselves.
-            // They need no `Family` (a group of backends) as a further source of addresses.
+            // Close the idle connections to addresses at which no service instance is left. The
+            // first call does that for the services in the balancer's own settings. Its argument
+            // could name a group of further backends whose connections should stay open, but there
+            // is none here.
             let no_family = None;
             self.current().close_unused(no_family);
             self.routed.close_unused();
@@ -161,7 +162,9 @@ impl Worker {
         let exchange = OnceCell::new();
         let mut deadline = None;
         let request = Request::from_parts(parts, body.clone());
-        // If the instance does not respond to `Expect` in time, the proxy asks for the body itself.
+        // A client that has sent `Expect: 100-continue` waits for the instance's permission to send
+        // the body. If the instance does not respond in time, the proxy sends `100 Continue` to the
+        // client itself.
         let send_continue = async {
             if interim.awaits_continue() {
                 Box::pin(sleep(client.limits.continue_timeout)).await;
@@ -176,14 +179,14 @@ impl Worker {
             body: &body,
             is_answered: false,
         };
-        // Forward the request, and abort it if the client loses its access meanwhile.
+        // Forward the request. Meanwhile, the second branch aborts it if the client loses its
+        // permission to call the service. The last two branches never complete. One sends `100
+        // Continue` if the instance is slow to do so, and the other notices if the client closes
+        // its sending side.
         //
-        // `forward` routes the request, and stores the request's progress callbacks in `exchange`.
-        // Other branches need those callbacks, but are not woken when they are stored. So `biased`
-        // makes `select!` poll `forward` first.
-        //
-        // The two branches named `never` do not complete. They only send `100 Continue`, and notice
-        // if the client closes its sending side.
+        // The second and the last branch need the request's observer, an object that tracks its
+        // progress and its permission. `forward` stores the observer in `exchange`, which wakes
+        // nobody. So `biased` makes `select!` poll `forward` first.
         let forwarded = tokio::select! {
             biased;
             result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
@@ -250,8 +253,11 @@ impl Worker {
         Answer { exchange, ..answer }
     }
 
-    /// Routes a request and sends it to an instance. The caller needs `exchange` and `deadline`
-    /// afterwards, so this function fills them in as it goes.
+    /// Routes a request and sends it to an instance.
+    ///
+    /// This also fills in two values that the caller needs while it sends the response. `exchange`
+    /// receives the observer that is told how the request progresses, and `deadline` receives the
+    /// time limit for the response.
     async fn forward(
         &self,
         request: Request<RequestBody>,
@@ -359,11 +365,11 @@ impl Worker {
 }
 
 /// Completes if a request in progress loses its authorization, for example because permissions have
-/// changed. This function learns of that from the request's observer, which the routing code stores
-/// in the `OnceCell` named `exchange`.
+/// changed. The code that routed and authorized the request signals that through an `Exchange`,
+/// which it stores in the cell `exchange`.
 ///
-/// While no observer is stored, this future returns `Pending` without registering a waker. It needs
-/// none, because the observer is stored by the same task that polls this future.
+/// While the cell is empty, this future returns `Pending` without registering a waker. It needs
+/// none, because the cell is filled by the same task that polls this future.
 async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     poll_fn(|context| match exchange.get() {
         Some(exchange) => exchange.poll_revoked(context),
@@ -389,9 +395,10 @@ impl WaitingClient<'_> {
     /// It registers no waker. The same task also reads from the client's socket, so the task is
     /// woken anyway when the client closes its side.
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
-        // Wait until the client has closed its sending side (`has_ended`), and the request has
-        // callbacks (`exchange`) to report that to. Only HTTP/1 clients are watched, because an
-        // HTTP/2 client that gives up resets its stream instead.
+        // The request's observer (`exchange`) must be told if the client closes its sending side.
+        // Wait until the client has done so, and until routing has created the observer. Only
+        // HTTP/1 clients are watched, because an HTTP/2 client that gives up resets its stream
+        // instead.
         let closed = poll_fn(|_| {
             if let Some(exchange) = self.exchange.get()
                 && interim.link().is_some_and(|link| link.has_ended())

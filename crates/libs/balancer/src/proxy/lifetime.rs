@@ -94,16 +94,18 @@ impl LifetimeWatch {
 }
 
 impl Stage {
-    /// Follows a connection's `lifetime`. When the connection should take no new requests, this
-    /// cancels `retired`. When it must be closed, this sets `has_ended` and wakes the tasks that
-    /// read and write its socket.
+    /// Waits for the two signals in `lifetime`, which limit how long a connection is used. At the
+    /// first, this triggers the token `retired`, so that the connection gets no new requests. At
+    /// the second, it sets `has_ended` and wakes the tasks that read and write the socket, so that
+    /// they close the connection.
     async fn run_until_end(self: Arc<Self>, lifetime: Lifetime) {
         let Lifetime {
             retirement,
             mut end,
         } = lifetime;
-        // The signal to close the connection (`end`) may come before the signal to stop sending new
-        // requests on it (`retirement`).
+        // Normally, `retirement` first stops new requests on the connection, and `end` closes it
+        // later. But nothing guarantees that order, so wait for both, and close at once if `end`
+        // comes first.
         tokio::select! {
             () = &mut end => {}
             () = retirement => {

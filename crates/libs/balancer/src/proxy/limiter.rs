@@ -121,7 +121,9 @@ impl PauseLimit {
         !self.send_timeout.is_zero() && pause >= self.send_timeout
     }
 
-    /// Returns how often to call `is_over` while a client is not reading its response.
+    /// Returns how often the proxy should check whether to disconnect a client that has stopped
+    /// reading its response. The check (`is_over`) must be repeated, because the allowed pause can
+    /// become shorter when the proxy reaches its connection limit.
     pub fn interval(&self) -> Duration {
         if self.send_timeout.is_zero() {
             return PAUSE_WHEN_FULL_MAX / CHECKS_PER_PAUSE;

@@ -325,8 +325,9 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                 return tcp::serve(handler, stream, addresses).await;
             }
             Some(ConnectionHandler::Http(handler)) => Some(handler),
-            // No custom code has supplied a handler to route this HTTP connection's requests. Each
-            // request will be routed by the listener's latest settings instead.
+            // The program that uses this crate has supplied no `Handler` to route this HTTP
+            // connection's requests. Each request will be routed by the listener's latest settings
+            // instead.
             None => None,
         };
         connection::serve(worker, stream, addresses, permit, http_handler).await;

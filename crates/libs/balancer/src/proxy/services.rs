@@ -32,7 +32,8 @@ use crate::target::Instance;
 pub(super) struct Services {
     settings: SelectionSettings,
     by_name: RwLock<BTreeMap<String, Arc<Service>>>,
-    /// True if each request selects its service by host name, so that any name may be requested.
+    /// True if each request selects its service by its host name. Clients can then ask for
+    /// arbitrary services, so the balancer must forget the unused ones to make room.
     by_host: bool,
     /// When the balancer adds a service to `by_name`, it sends a handle for the service on this
     /// channel. The code that runs the balancer receives the handle, and supplies the service's
@@ -59,8 +60,9 @@ pub(super) struct Service {
 /// A handle through which the code that runs a balancer supplies the current instances of one
 /// service.
 ///
-/// Call `set` with a list of your own, `set_rows` with decoded catalog rows, or `take_over` with
-/// the JSON of those rows.
+/// There are three ways to supply them. `set` takes a list of `Instance` values. `set_rows` takes a
+/// decoded response of Consul's `health/service` endpoint, and `take_over` takes the same response
+/// as JSON.
 #[derive(Clone, Debug)]
 pub struct Instances {
     service: String,
@@ -74,12 +76,12 @@ pub struct Instances {
 }
 
 impl Services {
-    /// Creates an empty set of services. `routes` is the number of configured routes. Each route
-    /// may name another service, so the set has room for that many services in addition to
-    /// `SERVICES_MAX`.
+    /// Creates an empty registry of the services to which a balancer forwards requests. It has room
+    /// for `SERVICES_MAX` services, plus one for each configured route. `routes` is the number of
+    /// those routes.
     ///
-    /// For each service that is added later, the returned channel yields an `Instances` handle. The
-    /// caller supplies the service's instances through that handle.
+    /// Whenever a service is added later, the returned channel yields an `Instances` handle. The
+    /// caller uses that handle to supply the service's instances.
     pub fn new(
         settings: SelectionSettings,
         by_host: bool,
@@ -192,7 +194,9 @@ impl Services {
         }
     }
 
-    /// Returns true if requests can reach the service with this name.
+    /// Returns true if the balancer may have to forward requests to the service `name`. That is the
+    /// case if its configuration names the service, or if requests can select any service by their
+    /// host name.
     fn needs(&self, name: &str) -> bool {
         if self.by_host {
             return true;
@@ -441,8 +445,9 @@ impl Instances {
     }
 }
 
-/// The maximum number of services in a balancer that selects services by each request's host name.
-/// Each service costs a blocking query.
+/// The most services that a balancer watches at once if each request selects its service by host
+/// name. The number is limited because each watch needs a blocking query. At the limit, a new
+/// service can only replace an existing one.
 const SERVICES_MAX: usize = 128;
 /// A service that was selected by host name is forgotten after this long without a request.
 const UNUSED_MS_MAX: u64 = 60_000;

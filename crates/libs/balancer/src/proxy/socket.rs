@@ -53,7 +53,8 @@ pub struct Probe {
     /// The time between two checks of whether the connection has ended.
     interval: Duration,
     pub dead_after: Duration,
-    /// How far the connection is through its lifetime, or `None` if it may stay open indefinitely.
+    /// Shows whether the connection should get no new requests, or must be closed, for example
+    /// because its TLS certificate expires. `None` if the connection may stay open indefinitely.
     stage: Option<Arc<Stage>>,
 }
 

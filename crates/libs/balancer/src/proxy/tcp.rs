@@ -31,7 +31,9 @@ use crate::target::{OpenRequest, RequestResult};
 /// that it be closed.
 pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, addresses: Addresses) {
     let client_ip = addresses.client.ip().to_canonical();
-    // `Forward::to` is a handler's only way to forward, so its destination is always a backend.
+    // Ask `handler` for the backend that should get this connection, and close the connection if it
+    // names none. The pattern loses nothing by ignoring `Destination::Service`, because code
+    // outside this crate cannot create that variant.
     let Some(Forward {
         destination: Destination::Backend(backend),
         exchange,
@@ -70,7 +72,8 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
     }
 }
 
-/// Forwards a connection that has no handler to the service that the balancer's settings name.
+/// Forwards a TCP connection to the service that the balancer's settings name. This is used if the
+/// program that runs the balancer has supplied no `TcpHandler` to route the connection.
 pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, client_ip: IpAddr) {
     let Some(service) = rules.services.get(&rules.settings.service) else {
         return deny(client).await;

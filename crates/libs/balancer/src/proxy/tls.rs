@@ -102,7 +102,8 @@ pub struct InstanceTls {
     http2: TlsConnector,
     /// The name expected in an instance's certificate. The default is the host of its address.
     server_name: Option<ServerName<'static>>,
-    /// A name from this source takes precedence over `server_name`.
+    /// A function that supplies the name to expect in an instance's certificate, for each
+    /// handshake. If it returns a name, that name is used instead of `server_name`.
     pub name_source: Option<ServerNameSource>,
     /// Limits how long each connection is used. Without it, connections stay open indefinitely.
     pub lifetimes: Option<LifetimeSource>,

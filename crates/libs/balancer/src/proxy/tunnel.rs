@@ -68,7 +68,9 @@ async fn one_way(
         match from.read_buf(&mut buffer).await {
             Ok(0) => break true,
             Ok(_) => {}
-            // Many programs end TLS without `close_notify`.
+            // A read error normally means that the connection has failed. But many programs end TLS
+            // without sending `close_notify`, which shows up as `UnexpectedEof`. Count that as a
+            // normal end of the stream.
             Err(error) => break error.kind() == ErrorKind::UnexpectedEof,
         }
         let mut written = to.write_all(&buffer).await;
@@ -101,7 +103,9 @@ async fn one_way(
 async fn finish(first_end: End, remaining: Pin<&mut impl Future>, first_sender: &Probe) {
     match first_end {
         End::SenderFailed => {}
-        // After a half-close, keep copying for as long as the side that closed is still connected.
+        // The peer `first_sender` has closed its sending side, but may still be reading. Keep
+        // copying data to it until the opposite peer has finished too, or until `first_sender`
+        // disconnects completely.
         End::Closed => tokio::select! {
             _ = remaining => {}
             () = first_sender.closed() => {}

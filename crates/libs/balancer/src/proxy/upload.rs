@@ -332,9 +332,10 @@ impl Upload {
         self.has_begun.set(true);
         self.last_progress_at.set(Instant::now());
         self.active_at.set(self.last_progress_at.get());
-        // An HTTP/2 client may have sent all the bytes that it announced, but not yet its trailers
-        // or the end of its stream. The body then already counts as complete, but the proxy keeps
-        // reading from the stream until it ends.
+        // Record the end of the upload, from which the timeout for the response counts. An HTTP/2
+        // client may have sent all the bytes that it announced, but not yet its trailers or the end
+        // of its stream. That already counts as the end of the upload, although the proxy keeps
+        // reading until the stream ends.
         if has_ended || source.bytes_left() == Some(0) {
             self.completed_at.set(Some(self.last_progress_at.get()));
         }

@@ -13,8 +13,8 @@ use std::io;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
-/// Sets the length of a new file, and allocates its disk space where the system can. The caller
-/// must then write the whole file.
+/// Prepares a new file for a length of `bytes`, and allocates its disk space where the system can.
+/// Not every system can, so the caller must then write the whole file to be sure of the space.
 ///
 /// # Errors
 /// Fails if the system can tell that there is not enough space.

@@ -22,11 +22,12 @@ thread_local! {
 }
 
 /// Call this just before writing a message to a socket. It yields, so that the other ready tasks of
-/// this thread can do their reads first, and all of them then write in one batch. That is faster
-/// than alternating between reads and writes, because each write evicts our code from the CPU's
-/// caches.
+/// this thread do their reads first, and their writes then follow one another. That is faster than
+/// alternating between reads and writes, because a write runs enough kernel code to evict our code
+/// from the CPU's caches.
 ///
-/// If a yield finds no other task that is about to write, the next calls return at once.
+/// Yielding is wasted if no other task is about to write. After such a yield, the next
+/// `SKIPPED_WRITES` calls return at once.
 pub async fn before_write() {
     let skips_left = SKIPS_LEFT.get();
     if skips_left > 0 {
@@ -36,10 +37,9 @@ pub async fn before_write() {
     let events_at_entry = count_yield_event();
     tokio::task::yield_now().await;
     let events_at_exit = count_yield_event();
-    // This task has just yielded, so that other tasks can do their socket writes in one batch with
-    // it, which is faster. Every task increments the thread's `YIELD_EVENTS` before and after such
-    // a yield. If no other task has done so meanwhile, the yield was wasted, so skip it for the
-    // next writes.
+    // The yield above pays off only if other tasks of this thread were about to write too. Each of
+    // them would have incremented `YIELD_EVENTS` meanwhile. If none has, skip the yield for the
+    // next `SKIPPED_WRITES` writes.
     let was_alone = events_at_exit == events_at_entry + 1;
     if was_alone {
         SKIPS_LEFT.set(SKIPPED_WRITES);

@@ -12,8 +12,9 @@ use tokio::io::AsyncWrite;
 /// write. The limit is small because the buffer is on the stack.
 const JOINED_BYTES_MAX: usize = 2048;
 
-/// Writes the parts of a message, and joins them first if the message is short. Use this instead
-/// of [`AsyncWrite::poll_write_vectored`].
+/// Writes the parts of a message, like [`AsyncWrite::poll_write_vectored`]. A short message is
+/// first copied into one buffer, because the copy and a plain write cost less than a vectored
+/// write.
 pub fn poll_write_parts(
     stream: &mut (impl AsyncWrite + Unpin),
     context: &mut Context<'_>,

@@ -49,8 +49,8 @@ pub fn listen_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
 /// Listens on the first address of `name` that works, without sharing its port.
 fn listen_alone_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let mut last_error = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
-    // IPv4 addresses are tried first. macOS lists `::1` first for `localhost`, but many clients try
-    // only 127.0.0.1.
+    // Only one of the name's addresses gets a listener, so prefer IPv4. macOS lists `::1` first for
+    // `localhost`, and a listener there would miss the many clients that connect only to 127.0.0.1.
     let mut addresses: Vec<SocketAddr> = name.to_socket_addrs()?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
     for address in addresses {
@@ -203,9 +203,10 @@ fn bind_alone(
         // they then do not keep its successor from binding the port.
         Ok(socket) => socket.set_reuse_address(true).map(|()| socket),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            // Test whether the bind succeeds with `SO_REUSEADDR`, and close the test socket at
-            // once. `is_served` connects to the port to find an existing listener. If the test
-            // socket were still bound, that connection could go to it instead of to the listener.
+            // The port is in use, either by another listener or only by lingering connections. If
+            // even a bind with `SO_REUSEADDR` fails, give up at once. Otherwise, `is_served`
+            // connects to the port to find out whether there is a listener. Close the trial socket
+            // before that, or the connection could go to the trial socket instead.
             drop(bind(WITH_REUSE)?);
             if is_served() {
                 Err(error)

@@ -57,7 +57,8 @@ impl Adoption {
     /// Reaps adopted orphans as they exit, so that no zombies pile up. It skips `program` and the
     /// children that existed before `begin`, because the caller waits for those itself.
     pub async fn reap_orphans(&self, program: i32) -> Infallible {
-        // Without SIGCHLD nothing can be reaped, but this future must still never complete.
+        // If we cannot listen for SIGCHLD, give up on reaping. This function runs alongside the
+        // child program until the caller drops it, and cannot return, so wait forever.
         let Ok(mut child_exits) = signal(SignalKind::child()) else {
             return pending().await;
         };
@@ -90,7 +91,8 @@ impl Adoption {
         if entry.group == adopter.group {
             return false;
         }
-        // Walk up to the adopter, to find which of its direct children `id` descends from.
+        // `self.adopter` is the process that has started the program. Walk up the ancestors of `id`
+        // to find the direct child of `self.adopter` from which `id` descends.
         let mut child = id;
         for parent in ancestors(table, *entry) {
             if parent == self.adopter {

@@ -43,8 +43,9 @@ pub struct Processes {
 
 /// How the processes of the program are found.
 enum Tracking {
-    /// The child program runs in process groups of its own. The `TerminalLoan` is present if this
-    /// process lets the program use its terminal, as a shell does for a foreground job.
+    /// The child program was started in a new process group, apart from this process. Its
+    /// subprocesses may create further groups, which are tracked too. The `TerminalLoan` is present
+    /// if this process lets the program use its terminal, as a shell does for a foreground job.
     Groups(FollowedGroups, Option<Box<TerminalLoan>>),
     /// The child program shares the process group and the terminal of the current process. Its
     /// processes are found by listing all descendants of the current process. That includes
@@ -127,10 +128,12 @@ impl Processes {
         }
     }
 
-    /// Sends a signal to the child program and its descendants. If the program has started a
-    /// subprocess in a new process group, that group is skipped as long as the subprocess's parent
-    /// is alive to forward the signal. Errors are ignored, because some processes may have exited
-    /// already.
+    /// Sends a signal to the child program and its descendants. Errors are ignored, because some
+    /// processes may have exited already.
+    ///
+    /// A wrapper such as `timeout` starts its command in a new process group, and forwards signals
+    /// to it. Where the program is tracked by its process groups, such a group is left to the
+    /// wrapper, so that it does not get the signal twice.
     pub fn send(&self, signal: Signal) {
         if KEYBOARD_SIGNALS.contains(&signal) {
             self.has_sent_interrupt.store(true, Ordering::Relaxed);

@@ -34,8 +34,9 @@ impl FollowedGroups {
     }
 
     pub fn send(&self, signal: Signal) {
-        // Look for new process groups before sending the signal. A group is recognized as the child
-        // program's by its parent process, and the signal may kill that parent.
+        // Look for new process groups before sending the signal. We recognize the child program's
+        // groups by tracing the ancestors of their members. That would fail once the signal has
+        // killed those ancestors.
         let (mut groups, table) = self.refresh();
         for group in groups.recipients(&table, signal) {
             send_to_group(group, signal);
@@ -108,8 +109,10 @@ async fn forget_ended(groups: Weak<Mutex<Groups>>) {
 }
 
 /// Removes the process groups that have exited from `groups`, the list of a child program's process
-/// groups. Returns true if the list still has a group other than the one in which the program was
-/// started. Returns false if the list itself has been dropped.
+/// groups.
+///
+/// Returns true if the caller should repeat this later. That is the case while the list still
+/// exists, and contains a group that one of the program's subprocesses has created.
 fn prune_and_check_other_groups(groups: &Weak<Mutex<Groups>>) -> bool {
     groups
         .upgrade()

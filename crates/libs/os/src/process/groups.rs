@@ -21,8 +21,9 @@ const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
 
 #[derive(Default)]
 struct Group {
-    /// A SIGINT or SIGTERM that we chose not to send to this process group. The process that
-    /// started the group was still alive, and was expected to forward the signal.
+    /// A SIGINT or SIGTERM that was not sent to this process group, because the parent of one of
+    /// its members was expected to forward it. The signal is kept so that it can still be sent if
+    /// that parent exits and the group lives on.
     withheld: Option<Signal>,
 }
 
@@ -35,7 +36,8 @@ pub(super) struct Groups {
     /// The child program's process groups, by id.
     by_id: BTreeMap<i32, Group>,
     /// Identifies the child program's descendants that have moved to another session, as daemons
-    /// do. While this is `None`, those processes are ignored.
+    /// do. This is `None` until `include_detached` is called. Until then, those processes do not
+    /// count as part of the program, and get no signals.
     adoption: Option<Adoption>,
 }
 
@@ -73,8 +75,11 @@ impl Groups {
     }
 
     /// Forgets the process groups for which `exists` returns false, because the system may reuse
-    /// their ids. A listing of all processes is no substitute for `exists`. It can miss a process
-    /// that starts during the listing, so a live group could look empty.
+    /// their ids.
+    ///
+    /// `exists` should ask the kernel about the group directly, and not search a listing of all
+    /// processes. A listing can miss a process that starts while it is being read, so a live group
+    /// could look empty.
     pub fn retain(&mut self, exists: impl Fn(i32) -> bool) {
         self.by_id.retain(|group, _| exists(*group));
     }
@@ -83,8 +88,8 @@ impl Groups {
     /// processes on the machine.
     ///
     /// If a process in one of the recorded groups has started a process in a new group, that new
-    /// group is added. Groups in another session are removed, unless `include_detached` has been
-    /// called.
+    /// group is added. A group that is not in the current process's session has detached itself on
+    /// purpose, as a daemon does. It is removed, unless `include_detached` has been called.
     pub fn extend(&mut self, table: &Table) {
         let Some(this_process) = table.get(&self.own_id) else {
             return;
@@ -161,11 +166,12 @@ impl Groups {
         recipients
     }
 
-    /// Returns the process groups that have probably missed a SIGINT or SIGTERM, each with its
-    /// signal. Each group is returned only once.
+    /// Returns the child program's process groups that still need a SIGINT or SIGTERM, each with
+    /// its signal. Each group is returned only once.
     ///
-    /// A group is not signalled directly while the process that started it is alive to forward the
-    /// signal. But that process may exit without forwarding it, as a shell does.
+    /// `recipients` leaves out a group while the process that started it is alive, and expects that
+    /// process to forward the signal. If that process has exited and the group is still there, the
+    /// signal was probably not forwarded. Shells behave like that.
     pub fn take_missed(&mut self, table: &Table) -> Vec<(i32, Signal)> {
         let with_parent = self.groups_with_parent(table);
         let mut missed = Vec::new();
@@ -198,14 +204,12 @@ impl Groups {
         parents.any(|parent| self.contains(parent.group))
     }
 
-    /// Returns the process groups that can expect to get signals from a parent, so that we need not
-    /// signal them directly.
+    /// Returns the process groups that were started by a live process in another of the child
+    /// program's groups. We leave it to that process to forward signals, as `timeout` does for its
+    /// command. Signalling the group directly too could deliver a signal twice.
     ///
-    /// For example, `timeout` may run its command in a new process group, and forwards signals to
-    /// that group. So a group is included if one of its members has its parent in a different group
-    /// that `self` tracks. The group in which our child was started is never included.
-    ///
-    /// The result may also contain groups that `self` does not track. Callers ignore those.
+    /// The group in which we started the child program is never included, because signalling it is
+    /// our own job. The result may contain groups that `self` does not track, which callers ignore.
     fn groups_with_parent(&self, table: &Table) -> BTreeSet<i32> {
         let mut groups = BTreeSet::new();
         for entry in table.values() {

@@ -78,8 +78,10 @@ impl TerminalLoan {
     /// inherit that setting.
     pub fn start(group: Pid, groups: &FollowedGroups, signals: JobSignals) -> TerminalLoan {
         let _ignored = [Signal::TTIN, Signal::TTOU].map(TemporaryAction::ignore);
-        // If standard output is not a terminal, it may be piped to a pager that needs the terminal.
-        // In that case, the child program only gets the terminal once it tries to use it.
+        // Normally, the child program becomes the terminal's foreground job at once, so that it can
+        // read the keyboard. But if standard output is not a terminal, it may be piped to a pager
+        // that needs the keyboard itself. The child then stays in the background until it tries to
+        // use the terminal.
         let job = Job {
             first_group: group,
             groups: groups.clone(),

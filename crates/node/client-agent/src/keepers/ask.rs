@@ -46,8 +46,9 @@ type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 /// server outages. All reads of that service share the result.
 struct Round {
     asked_at: Duration,
-    /// The service's instances as previously fetched from other agents. They stay in use unless
-    /// this fetch returns newer ones.
+    /// While no server is reachable, this agent fetches a service's instances from other client
+    /// agents that cache them. This is the list from the previous attempt. It stays in use unless
+    /// the attempt that this `Round` stands for finds a newer one.
     earlier: Option<SealedRows>,
     /// The outcome of this attempt to fetch a service's instances from the client agents that cache
     /// them for server outages. The cell is empty until the attempt has finished. It then holds the
@@ -56,8 +57,9 @@ struct Round {
 }
 
 impl Round {
-    /// Returns the service's instances as fetched from other client agents. While the current
-    /// request to those agents is still in progress, returns the previously fetched instances.
+    /// Returns the newest list of the service's instances that this agent has fetched from other
+    /// client agents, which cache such lists for server outages. If this attempt to fetch one has
+    /// not finished yet, returns the list from the previous attempt.
     fn best_list(&self) -> Option<&SealedRows> {
         match self.newest.get() {
             Some(newest) => newest.as_ref(),
@@ -80,19 +82,21 @@ pub struct Keepers {
     /// The list should show the keepers from before an outage, so it is not updated while this
     /// agent knows of no server.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The credentials with which this agent authenticates to other client agents: a certificate,
-    /// and a server-signed `Note` that vouches for the certificate. `None` if no server has issued
-    /// credentials, or if they were withdrawn.
+    /// The credentials that this agent needs to exchange cached services with other client agents
+    /// during a server outage. They consist of a self-signed certificate, which proves nothing by
+    /// itself, and a `Note` in which a server vouches for that certificate. `None` if no server has
+    /// issued credentials, or if they were withdrawn.
     pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
 }
 
 impl Keepers {
-    /// Describes the credentials with which this agent can fetch service instances from other
-    /// client agents. Returns `None` if the agent has no credentials.
+    /// During a server outage, this agent can fetch service instances from other client agents,
+    /// with credentials that a server has issued beforehand. This method describes those
+    /// credentials, or returns `None` if there are none.
     ///
-    /// The result says when the credentials expire, and whether the server checked the agent's ACL
-    /// token before issuing them. That check is skipped if ACLs are disabled.
+    /// The result says when the credentials expire, and whether the issuing server checked this
+    /// agent's ACL token. That check is skipped if ACLs are disabled.
     pub fn access(&self) -> Option<KeeperAccess> {
         let note = &self.pass.load_full()?.note;
         Some(KeeperAccess {

@@ -193,10 +193,11 @@ impl KeeperCredentials {
     /// Returns true if `note`, the permit that another agent has presented, is valid. It must name
     /// that agent's `certificate`, must not have expired, and must be signed by a server.
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
-        // `self.note` is this agent's permit from the servers, and `note` is that of the connecting
-        // peer. A permit has `is_checked` set if the server verified the agent's ACL token, which
-        // it does only with ACLs enabled. So if our permit has the flag, the cluster uses ACLs, and
-        // a permit from a time without ACLs must not grant access.
+        // A `Note` is a server's signed statement that an agent may exchange cached services with
+        // other agents. `self.note` is ours, and `note` is the peer's. `is_checked` means that the
+        // server verified the agent's ACL token, which it does only with ACLs enabled. So if our
+        // note has that flag, the cluster uses ACLs, and a note from a time without ACLs must not
+        // grant access.
         let lacks_acl_check = self.note.is_checked && !note.is_checked;
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms

@@ -37,8 +37,9 @@ const NAMES_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait of the blocking query for the names of all services.
 ///
 /// Some client agents cache service instances for others to use during a server outage, and divide
-/// the services among themselves. Each recomputes its share after this query returns. The wait is
-/// short because the shares also change when one of these agents joins or leaves.
+/// the services among themselves. Each recomputes its share after this query returns. The shares
+/// also change when one of these agents joins or leaves, which does not make the query return. A
+/// short wait ensures that such a change is noticed soon.
 const NAMES_WAIT: Duration = Duration::from_secs(3);
 
 /// The most client agents that can fetch service instances from this agent at the same time.

@@ -45,8 +45,8 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// unreachable.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_TIME: Duration = Duration::from_secs(1);
-/// The pause before the agent tries again after a server has refused to issue its credentials for
-/// connections to other agents.
+/// A client agent needs credentials from a server to fetch cached services from other agents during
+/// an outage. If the server refuses to issue them, the agent waits this long before it asks again.
 const REFUSED_RETRY_TIME: Duration = Duration::from_secs(30);
 /// The minimum pause between scans of the gossip pool. In a large pool, members change constantly.
 const POOL_PAUSE: Duration = Duration::from_millis(200);
@@ -165,9 +165,9 @@ async fn follow_pool(
         keepers.living.store(living.clone());
 
         // During a server outage, this agent can fetch services from keepers (client agents that
-        // cache services for others). `remembered` records which keepers were alive before the
-        // outage. So update it only while this agent knows of a server. Otherwise the outage may
-        // already have begun.
+        // cache services for others). If gossip then shows no live keeper, the agent tries the
+        // addresses in `remembered`. An outage may make keepers vanish from gossip too, so update
+        // that list only while this agent knows of a server.
         let has_server = !own_cluster.borrow().servers.is_empty();
         if has_server && !living.is_empty() {
             let previous = keepers.remembered.swap(living.clone());

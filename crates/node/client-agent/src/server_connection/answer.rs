@@ -45,15 +45,15 @@ impl ReceivedAnswer {
 
     /// Turns a failure reply into an `Err`.
     ///
-    /// The agent may resend a request to another server if the first one does not answer.
+    /// The agent may resend a request to a second server if the first one does not answer.
     /// `is_uncertain` means that it has done so, and that the server that did not send this reply
-    /// may have applied the request. A failure then becomes `LeadershipLost`, which tells the
-    /// caller that the outcome is unknown.
+    /// may have applied the request, or may still do so. A failure then becomes `LeadershipLost`,
+    /// which tells the caller that the outcome is unknown.
     ///
-    /// With `is_uncertain`, the same goes for a reply that only the primary datacenter may apply
-    /// this write. The caller would otherwise forward the write to the primary, while it may still
-    /// be pending on the other server. If that server's datacenter then became the primary, the
-    /// write would be applied twice.
+    /// A server can also refuse a write because its datacenter is not the primary. With
+    /// `is_uncertain`, that refusal becomes `LeadershipLost` too. The caller would otherwise send
+    /// the write on to the primary, although the silent server may still hold it. If that server's
+    /// datacenter became the primary in the meantime, the write would be applied twice.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         let is_rejected = self.is_failure() || self.is_owned_elsewhere();
         if is_uncertain && is_rejected {

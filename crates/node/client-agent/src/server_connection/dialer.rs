@@ -162,7 +162,8 @@ impl Dialer {
         *lock(&self.refusal) = Some(reason);
     }
 
-    /// Connects to a server of another datacenter, through a relay if this is a client agent.
+    /// Connects to a server of another datacenter. A server does that directly. A client agent
+    /// connects to a server of its own datacenter, which relays the connection.
     async fn open_remote(
         &self,
         remote: &Remote,

@@ -389,9 +389,9 @@ impl ServerLink {
     /// first, so the status is there when the read completes.
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
-        // The request for the cluster's status can only be sent on an open connection. If there is
-        // none yet, first make a dummy read, because a read waits while a connection is being
-        // opened.
+        // `requests.refresh_status` below only schedules a status request, and does not wait for a
+        // connection to a server. A read does wait for one. So if there is no connection yet, first
+        // make a dummy read.
         if !self.state().requests.is_connected() {
             read().await?;
         }
@@ -402,8 +402,9 @@ impl ServerLink {
         read().await.map(drop)
     }
 
-    /// Reads on behalf of the agent itself. The read fails immediately if no server is reachable,
-    /// and its answer is not cached.
+    /// Sends a query to a server for the agent's own purposes, and not for one of its HTTP or DNS
+    /// clients. The answer is not cached. If no server is reachable, this fails immediately instead
+    /// of waiting for one.
     pub async fn request_own(
         self: &Arc<Self>,
         query: &Query,
@@ -615,8 +616,9 @@ const UNUSED_REQUEST_NUMBER: u64 = u64::MAX;
 /// The maximum total size of all unanswered requests. Requests with a low priority are refused
 /// before this limit is reached.
 const REQUESTS_BYTES_MAX: usize = 64 << 20;
-/// The most answers that are queued for one stream. The task that reads them rarely waits for
-/// anything else, so a short queue is enough.
+/// A streaming request gets many answers from a server. This is the most answers that are queued
+/// for the task that made the request. If the queue overflows, the stream is cancelled, and the
+/// task opens a new one from where it left off.
 const STREAM_ANSWERS_MAX: usize = 32;
 /// Queued requests are combined into one socket write until they reach this size.
 const WRITE_BYTES: usize = 64 << 10;

@@ -37,7 +37,8 @@ const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
 pub struct Traffic {
     pub requests: ServerRequests<Recipient>,
     pub connections: SortedMap<ConnectionId, Connection>,
-    /// When the link's timer loop will next wake up.
+    /// When the loop in `ServerLink::run`, which handles the timeouts of requests to the servers,
+    /// will next wake up.
     pub wakes_at: Option<Duration>,
     pub contact: LastContact,
     /// True if the current outage of all servers has already been logged.
@@ -167,8 +168,9 @@ impl Traffic {
 
     /// Handles a report of the cluster's status that a server has sent without being asked.
     ///
-    /// This deliberately leaves `status_leader` unchanged. That field names the leader at the time
-    /// when a server last answered a status request from this agent.
+    /// This leaves `status_leader` unchanged, so that after a change of leader the agent will still
+    /// ask for the status. Only the reply to that request tells `self.requests` whether the server
+    /// has a leader.
     fn receive_report(
         &mut self,
         now: Duration,
@@ -180,10 +182,10 @@ impl Traffic {
             return Ok(PendingWork::Handled);
         };
         let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
-        // The agent polls its server for the cluster's status, but this status arrived without
-        // being asked for. So `reported_status` postpones the next poll. It does not after a change
-        // of leader, which all agents hear of at once, because they would then all poll at the same
-        // moment.
+        // The agent polls its server for the cluster's status. This status arrived without a poll,
+        // so `reported_status` postpones the next one, unless the leader has changed. All agents
+        // hear of a new leader at once. If they all restarted their timers at that moment, they
+        // would poll in step from then on.
         //
         // A status from any server other than the agent's current one is ignored, because that
         // server may be cut off from the leader.
@@ -358,9 +360,11 @@ pub struct LastContact {
     /// The highest Raft log position (not a time) that any server has reported to this agent. No
     /// answer received from a server so far can be newer than this position.
     pub seen_at: u64,
-    /// An upper bound on the Raft log position of the data that this agent has returned to its
-    /// clients. The agent's cached data must catch up to this position before it is used, so that
-    /// clients do not see an older state.
+    /// No data that this agent has returned to its clients is newer than this Raft log position.
+    ///
+    /// An answer that came straight from a server can be newer than the agent's cache. So the cache
+    /// is used only once it has caught up to this position. Otherwise, a client could see older
+    /// data after newer data.
     pub shown_at: u64,
 }
 

@@ -33,9 +33,10 @@ pub(super) struct DirectReaders(Mutex<BTreeMap<u64, SleepingReader>>);
 struct SleepingReader {
     position: Position,
     send_now: SendNow,
-    /// The subscriber's task sleeps until this sender is dropped. While the field is `Some`,
-    /// `DirectReaders` writes new changes to the subscriber's connection. Once it is `None`, the
-    /// subscriber's task is awake and must write them itself.
+    /// The subscriber's task sleeps until this sender is dropped. Meanwhile, `DirectReaders` writes
+    /// new changes to the subscriber's connection, which saves waking the task. When it cannot do
+    /// that, for example because the connection is busy, it sets this field to `None`. The task
+    /// then wakes up and writes the changes itself.
     waker: Option<oneshot::Sender<()>>,
 }
 
@@ -81,10 +82,12 @@ impl DirectReaders {
         }
     }
 
-    /// Passes `batch`, the changes after the position `from`, to each sleeping subscriber that does
-    /// not have them yet. If possible, the batch is written straight to the subscriber's
-    /// connection. The subscriber is woken instead if the batch is long, if the subscriber has
-    /// missed earlier changes, or if its connection is busy.
+    /// Passes `batch`, the changes after the position `from`, to each registered subscriber that
+    /// does not have them yet. The task of such a subscriber is asleep, waiting for changes.
+    ///
+    /// If possible, the batch is written straight to the subscriber's connection, and the task
+    /// sleeps on. If the batch is long, the subscriber has missed earlier changes, or its
+    /// connection is busy, the task is woken to send the changes itself.
     pub async fn offer(&self, from: Position, batch: &Rows<Batch>) {
         let Some(last_number) = self.lock().last_key_value().map(|(number, _)| *number) else {
             return;
@@ -107,9 +110,12 @@ impl DirectReaders {
         }
     }
 
-    /// Sends a batch of changes to up to `READERS_PER_TURN` subscribers, and wakes those to which
-    /// it cannot be sent directly. `numbers` is the range of subscriber ids to visit. Returns the
-    /// last id visited, or `None` if the range has no subscriber.
+    /// Writes a batch of changes to the connections of up to `READERS_PER_TURN` subscribers. Where
+    /// that is not possible, for example because a connection is busy, this wakes the subscriber's
+    /// own task to send the batch.
+    ///
+    /// `numbers` is the range of subscriber ids to visit. Returns the last id visited, or `None` if
+    /// the range has no subscriber.
     fn offer_one_turn(
         &self,
         numbers: RangeInclusive<u64>,

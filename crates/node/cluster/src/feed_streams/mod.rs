@@ -44,7 +44,9 @@ const RETRY_TIME: Duration = Duration::from_millis(200);
 /// each batch, it pauses this long per subscriber, so that all of them can take the batch before
 /// the next one replaces it.
 const READER_TIME: Duration = Duration::from_micros(20);
-/// A pause shorter than this is skipped, because timers are not precise enough for it.
+/// The task that fetches changes pauses after each batch, to give its subscribers time to take the
+/// batch. If that pause would be shorter than this, it is skipped, because timers are not precise
+/// enough.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Identifies the subscribers that can share one stream of changes: those with the same query and
@@ -85,9 +87,9 @@ struct Latest {
     /// The position in the stream of changes at which the subscribed data last changed. If it has
     /// not changed yet, this is the position at which the subscription started.
     quiet_from: Position,
-    /// The position up to which the stream of changes has been read. The subscribed data has not
-    /// changed since the earlier position `quiet_from`. So a subscriber that is between the two can
-    /// move its resume point forward to here without missing anything.
+    /// The position up to which the shared task has read the stream of changes. The subscribed data
+    /// has not changed between `quiet_from` and this position. So a subscriber that has received
+    /// everything up to `quiet_from` can later resume from here without missing anything.
     quiet_until: Position,
     /// Counts the events, such as a restore from a snapshot, that may have undone writes which
     /// subscribers have already received. When the count rises, each subscriber asks the leader
@@ -102,14 +104,14 @@ struct FetchedBatch {
 }
 
 impl Latest {
-    /// Returns true if a new subscriber can share an existing task that fetches changes for the
-    /// same query. `self` is that task's latest result, and the subscriber has read up to the
-    /// position `reader`.
+    /// Subscribers with the same query share one task that fetches changes, and `self` is the
+    /// latest result of such a task. Returns true if a new subscriber can join that task. The
+    /// subscriber has already received the changes up to the position `reader`.
     ///
-    /// A subscriber notices that it has missed changes by comparing its position with the start of
-    /// the task's latest batch, and then fetches them itself. A task that has seen no change yet
-    /// has no batch to compare with. It can be shared only if the subscriber has read at least up
-    /// to where the task started.
+    /// The subscriber may be behind the task. It notices that by comparing its position with the
+    /// start of the task's latest batch, and then fetches the missing changes itself. If the task
+    /// has published no batch yet, the gap would go unnoticed. So the subscriber may then join only
+    /// if it has read at least up to where the task started.
     fn serves(&self, reader: Position) -> bool {
         match &self.fetched {
             Ok(Some(_)) => true,
@@ -242,10 +244,12 @@ impl FeedReader {
         }));
     }
 
-    /// Provides a function that writes changes straight to this subscriber's connection. While
-    /// [`FeedReader::next`] is waiting, the background task that fetches changes calls `send_now`
-    /// instead of waking the subscriber. `next` then returns only the changes that could not be
-    /// sent that way.
+    /// Registers `send_now`, a function that writes changes straight to this subscriber's
+    /// connection.
+    ///
+    /// While [`FeedReader::next`] is waiting, the background task that fetches changes calls that
+    /// function, which is cheaper than waking the tasks of many subscribers. `next` then returns
+    /// only the changes that could not be sent that way.
     pub fn send_directly(&mut self, send_now: SendNow) {
         self.send_now = Some(send_now);
     }
@@ -275,14 +279,15 @@ impl FeedReader {
         // it has received all changes.
         let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
             && self.position.index <= quiet_until.index;
-        // `quiet_until` is the position in the stream of changes to which this subscriber may skip
-        // ahead. It skips only to a position between two writes. A position among the several
-        // changes of one write has its `place` set.
+        // One write can make several changes, and a position in the middle of them has its `place`
+        // set. The subscriber may skip ahead to `quiet_until` only if that position is at the end
+        // of a whole write.
         let ends_after_whole_write = quiet_until.place.is_none();
         let is_catching_up = self.catching_up.is_some();
-        // This subscriber may jump forward to the position `quiet_until` if its data has not
-        // changed up to there. That is only safe if both positions have the same `scope`, which
-        // means that they were read from the same cluster and with the same ACL permissions.
+        // `quiet_until` is the position up to which the shared task has found no new changes.
+        // Moving this subscriber there gives it a more recent point to resume from. That is only
+        // safe if both positions have the same `scope`, which means that they were read from the
+        // same cluster and with the same ACL permissions.
         let has_same_scope = self.position.scope == quiet_until.scope;
         if is_in_quiet_stretch && ends_after_whole_write && !is_catching_up && has_same_scope {
             self.position = quiet_until;
@@ -531,9 +536,9 @@ async fn follow(
         // Each batch is published with the position in the stream of changes at which it starts. A
         // subscriber that is behind that position concludes that it has missed changes.
         //
-        // Subscribers are not woken for empty batches, so many are still at `quiet_from`, the end
-        // of the last batch that had changes. Nothing has changed since then, so publish
-        // `quiet_from` as the start of this batch.
+        // A read can return an empty batch, which only advances `position`. Subscribers are not
+        // woken for that, and may still be at `quiet_from`, the end of the last batch that had
+        // changes. They have missed nothing, so publish `quiet_from` as the start of this batch.
         let from = latest.borrow().quiet_from;
         // `is_rewind` is true if the cluster may have lost writes that subscribers have already
         // received, as in a restore. The batch then holds a full snapshot of the data. So it never

@@ -27,9 +27,11 @@ pub struct Client {
     pub has_tls: bool,
     /// Monitors the client's socket without owning it.
     pub probe: Probe,
-    /// Decides whether to allow each request on this connection, and where to send it. If this is
-    /// `None`, the listener's settings decide. Those settings are looked up for each request,
-    /// because a configuration reload replaces them.
+    /// Decides whether to allow each request on this connection, and where to send it. A program
+    /// that uses this crate can supply such a handler when it admits the connection.
+    ///
+    /// If it supplies none, the listener's settings decide. Those settings are looked up for each
+    /// request, because a configuration reload replaces them.
     pub handler: Option<Rc<dyn Handler>>,
     pub forwarded: LastForwarded,
     /// The upstream connections that this client has authenticated with NTLM or Negotiate.

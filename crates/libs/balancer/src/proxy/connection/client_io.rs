@@ -39,15 +39,18 @@ pub struct ClientIo {
     link: Arc<Http1Link>,
     /// The unsent part of the interim responses that are currently being written.
     unsent_interim: Bytes,
-    /// The time of the last write to the client, if that write happened before the client had
-    /// finished sending its request. The time limit for discarding the rest of the request counts
-    /// from here.
+    /// The time of the last write to the client, if the client was then still sending its request.
+    ///
+    /// After such an early response, the proxy reads and discards the rest of the request, because
+    /// closing the socket with unread data could destroy the response. It gives up at this time
+    /// plus `discard_timeout`.
     answered_at: Option<Instant>,
     /// Set once the rest of a rejected request is being read and discarded.
     drain: Option<Drain>,
-    /// Limits how long a client may wait for response data after it has half-closed its connection.
-    /// `poll_half_close` starts the timer, each write restarts it, and the flush of a complete
-    /// response removes it.
+    /// A client that has closed its sending side may still be waiting for its response, or may be
+    /// gone. This timer makes the proxy drop the request if no response data arrives for
+    /// `half_close_timeout`. `poll_half_close` starts the timer, each write restarts it, and the
+    /// flush of a complete response removes it.
     half_close_timer: Option<Pin<Box<Sleep>>>,
     has_shut_down: bool,
     half_close_timeout: Duration,
@@ -189,9 +192,10 @@ impl ClientIo {
             let mut read = ReadBuf::new(&mut buffer);
             match ready!(Pin::new(&mut self.stream).poll_read(context, &mut read)) {
                 Ok(()) if !read.filled().is_empty() => {
-                    // This loop discards the remainder of a rejected request. The parser
-                    // `self.requests` must still see the bytes, so that it can tell the loop where
-                    // the request ends. The output of `encode` is not needed.
+                    // These bytes of the rejected request are discarded. But pass them to the
+                    // parser `self.requests` first, so that it notices the end of the request and
+                    // stops this loop. The parser's method `encode` also returns the bytes with
+                    // their URLs percent-encoded, which is not needed here.
                     self.requests.encode(read.filled());
                     silence
                         .as_mut()

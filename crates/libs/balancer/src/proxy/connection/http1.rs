@@ -118,7 +118,7 @@ async fn answer(
         ends_connection,
         ..
     } = answering.await;
-    // No more informational (1xx) responses may be sent.
+    // The final response is ready, and an informational (1xx) response must not come after it.
     link.end_interim();
 
     let is_draining = worker.shared.stop.is_cancelled() || client.probe.is_retired();
@@ -133,9 +133,12 @@ async fn answer(
     if is_http10 && response.body().size_hint().exact().is_none() {
         link.reset_unless_complete();
     }
-    // Yield before writing, so that this thread's tasks write in one batch, which is faster. Do not
-    // yield if the request's body is still arriving: hyper would drop our response if the client
-    // aborted its upload during the yield.
+    // Yield before writing, so that the other ready tasks of this thread do their reads first, and
+    // the writes then follow one another. That makes better use of the CPU's caches than
+    // alternating between reads and writes.
+    //
+    // Do not yield if the request's body is still arriving: hyper would drop our response if the
+    // client aborted its upload during the yield.
     if is_request_complete {
         rounds::before_write().await;
     }

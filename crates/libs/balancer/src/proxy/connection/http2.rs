@@ -43,7 +43,8 @@ use crate::proxy::upload::{RequestBody, Source};
 /// Accepts streams until the connection ends.
 struct Streams<'a> {
     connection: Connection<PacedFrames<ClientStream>, Bytes>,
-    /// The state of the connection that its streams share, such as whether it is blocked.
+    /// Facts about this connection that all of its streams need, such as whether writes to the
+    /// socket are blocked because the client is not reading.
     peer: Arc<Peer>,
     has_had_request: &'a Cell<bool>,
     worker: &'a Rc<Worker>,
@@ -248,8 +249,9 @@ async fn serve_stream(
     let mut watched = WatchedBody {
         body: &mut body,
         exchange: exchange.as_deref(),
-        // This flag is for an HTTP/1 client that has closed its sending side. An HTTP/2 client that
-        // gives up resets its stream instead.
+        // This flag means that the client has closed the sending side of its TCP connection, so
+        // that an aborted response is not blamed on the instance. The proxy tracks that only for
+        // HTTP/1 clients.
         has_client_closed: false,
     };
     let revoked = poll_fn(|context| match &exchange {
@@ -259,9 +261,10 @@ async fn serve_stream(
     tokio::select! {
         () = send_body(&mut stream, peer, &mut watched, on_pause) => {}
         () = overdue => end_overdue(&mut stream, &mut body, exchange.as_deref()),
-        // If access is withdrawn during the request, abort the response, provided that it comes
-        // from an instance. A response from the proxy itself must finish, because it may be the 403
-        // that tells the client about the denial.
+        // The client can lose its permission while it receives the response, for example because an
+        // intention has changed. Abort the response then, provided that it comes from an instance.
+        // A response from the proxy itself must finish, because it may be the 403 that tells the
+        // client about the denial.
         () = revoked, if is_from_instance => end_early(&mut stream, body.status_of_denial()),
     }
 }

@@ -98,9 +98,9 @@ impl<'a> Interim<'a> {
         }
     }
 
-    /// Queues an interim (1xx) response for the client. This does not wake the task that writes to
-    /// the client, so it must be called from that task. The response is then sent before the task
-    /// next sleeps.
+    /// Queues an interim (1xx) response for the client. Call this only from the task that writes to
+    /// the client. This method does not wake that task, so a response that another task had queued
+    /// might stay unsent.
     pub fn pass_on(&self, status: StatusCode, mut headers: HeaderMap) {
         let is_wanted = match status {
             // `take` clears the flag, so the client gets at most one `100 Continue`.

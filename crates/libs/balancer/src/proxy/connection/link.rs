@@ -22,8 +22,9 @@ pub struct Http1Link {
     is_answering: AtomicBool,
     /// True once the client has closed its sending side.
     pub(super) has_ended: AtomicBool,
-    /// True once the client has closed its sending side and a short delay has passed in which the
-    /// proxy had no response data for it. The proxy then passes the half-close on to the backend.
+    /// True once the proxy should tell the backend that the client has closed its sending side.
+    /// Many servers drop a request when they see that. So this is set only after the backend has
+    /// sent no response data for a short time.
     pub(super) has_half_closed: AtomicBool,
     /// True if the socket must close with a TCP reset, so that the client notices a truncated body.
     pub(super) needs_reset: AtomicBool,

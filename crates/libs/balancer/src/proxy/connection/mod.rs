@@ -136,8 +136,9 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
     // client may have sent another request before it saw the announcement.
     let grace_period = async {
         sleep(LAST_REQUEST_WAIT).await;
-        // If the proxy is stopping, this loop never ends. The connection then closes by itself, or
-        // is dropped at the proxy's `drain_timeout`.
+        // When this loop ends, the `select!` below closes the connection. A stopping proxy gives
+        // its connections until `drain_timeout` to finish, so in that case the loop never ends. The
+        // connection then closes by itself, or is dropped at that timeout.
         while is_proxy_stopping || client.has_requests() || is_delivering(began.elapsed()) {
             sleep(SHUTDOWN_CHECK_INTERVAL).await;
         }

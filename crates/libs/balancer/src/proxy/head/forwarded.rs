@@ -64,7 +64,8 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
         }
     }
 
-    // No earlier hop is known, so the headers name only this client.
+    // The client has sent no forwarding headers, or is not trusted to send any. So `Forwarded` and
+    // `X-Forwarded-For` will name only this client.
     let host_text = host.as_ref().and_then(|host| host.to_str().ok());
     let mut cache = client.last.borrow_mut();
     let is_for_other_host = cache
@@ -165,9 +166,10 @@ fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     }
     complete_forwarded_for(&mut forwarded_for, &chain);
 
-    // Find out which scheme and host the original client used. `forwarded_hops` lists the proxy
-    // hops from the received `Forwarded` header, which can name both. Use that list if the header
-    // was kept. Otherwise use `chain`, the list from which the header was rebuilt.
+    // Choose the list of hops whose first entry will supply the scheme and the host that the
+    // original client used. `forwarded_hops` comes from the received `Forwarded` header, which can
+    // name both. Use it if that header agrees with `X-Forwarded-For`. Otherwise use `chain`, which
+    // was built from the `X-Forwarded-*` headers.
     let most_detailed = if keeps_forwarded && !forwarded_hops.is_empty() {
         forwarded_hops
     } else {
@@ -226,8 +228,12 @@ impl Hop {
         }
     }
 
-    /// Returns true if `other` names the same hop, and repeats any scheme and host that `self` has.
-    /// `other` may say more, because `Forwarded` has these details and `X-Forwarded-For` does not.
+    /// Checks whether `X-Forwarded-For` and `Forwarded` agree about one hop. `self` normally comes
+    /// from the `X-Forwarded-*` headers, and `other` comes from `Forwarded`.
+    ///
+    /// Both must have the same name. If `self` has a scheme or a host, `other` must have the same
+    /// one. `other` may have details that `self` lacks, because `X-Forwarded-For` lists only
+    /// addresses.
     fn is_confirmed_by(&self, other: &Hop) -> bool {
         let agrees =
             |value: &Option<String>, other: &Option<String>| value.is_none() || value == other;
@@ -384,7 +390,9 @@ pub fn origin(headers: &HeaderMap, address: IpAddr, is_trusted: impl Fn(IpAddr) 
         return address;
     }
     let addresses = joined(headers, &X_FORWARDED_FOR);
-    // Walk back from the nearest proxy, for as long as the hops are trusted and have addresses.
+    // Each proxy appends its client's address to `X-Forwarded-For`. So read that list from its end,
+    // and stop at the first address that is not a trusted proxy. Also stop before an entry that is
+    // not an IP address.
     let mut client = address;
     for name in addresses.rsplit(',') {
         let Ok(earlier) = address_of(name).parse::<IpAddr>() else {

@@ -86,7 +86,8 @@ pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
         return Err(Refusal::new(StatusCode::LOOP_DETECTED, text));
     }
     if parts.headers.get(HOST).is_some_and(HeaderValue::is_empty) {
-        // An HTTP/1.0 client may send no host, but some servers reject an empty `Host` header.
+        // An HTTP/1.0 client need not send a host, but some servers reject an empty `Host` header.
+        // So send the name of the service as the host.
         if let Ok(name) = HeaderValue::try_from(&service.name) {
             parts.headers.insert(HOST, name);
         }
@@ -138,7 +139,8 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     let Some((prefix, rest)) = content_type.split_at_checked(GRPC.len()) else {
         return false;
     };
-    // A format such as `+proto` or a parameter may follow, but `-web` may not.
+    // The content type must be `application/grpc`, optionally followed by a format such as `+proto`
+    // or by a parameter. This excludes `application/grpc-web`, which is a different protocol.
     prefix.eq_ignore_ascii_case(GRPC) && matches!(rest.first(), None | Some(b'+' | b';' | b' '))
 }
 

@@ -64,9 +64,9 @@ pub fn take<B>(
     let Status::Complete(length) = outcome else {
         return Ok(None);
     };
-    // httparse silently skips invalid header lines, including those with a control character in the
-    // value. The client would then get the response with a real header missing, so reject the
-    // response instead. Skipping a line without a valid name is harmless.
+    // httparse is configured to skip invalid header lines. It would also skip a real header whose
+    // value contains a control character, and the client would get the response without that
+    // header. Reject such a response instead.
     let (head_bytes, _) = unread.split_at(length);
     if has_control_character(head_bytes) {
         return Err(Http1Error::Invalid("a control character in its head"));

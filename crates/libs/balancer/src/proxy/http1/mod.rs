@@ -89,9 +89,9 @@ impl Http1 {
         })
     }
 
-    /// Returns true if the last request has been written completely, so that another request can be
-    /// written to this connection. Returns false if the proxy has closed the connection's sending
-    /// side, which keeps the connection from being reused.
+    /// Returns true if another request can be written to this connection. That is not the case
+    /// while the last request is still being written, after a write has failed, or once the proxy
+    /// has closed the connection's sending side.
     pub fn has_sent(&self) -> bool {
         self.writer.borrow().is_some()
     }

@@ -39,7 +39,9 @@ pub struct PacedFrames<S> {
     peer: Arc<Peer>,
 }
 
-/// What the streams of an HTTP/2 connection need to know about the peer.
+/// Facts about the other end of an HTTP/2 connection, which all streams of the connection share:
+/// its limit on header sizes, whether it has refused all streams, and whether writes to it are
+/// blocked.
 #[derive(Default)]
 pub struct Peer {
     /// The peer's `SETTINGS_MAX_HEADER_LIST_SIZE`, or 0 if it has announced no limit.
@@ -86,8 +88,9 @@ impl Peer {
         written
     }
 
-    /// Reads the id of the last accepted stream from a GOAWAY frame. A later frame cannot take a
-    /// refusal back, because h2 has already failed the streams.
+    /// Handles a GOAWAY frame, which names the last stream that the peer has accepted. If that id
+    /// is 0, this records that the peer has refused all streams. A later GOAWAY does not clear that
+    /// record, because h2 has already failed those streams.
     ///
     /// Source: RFC 9113, section 6.8.
     fn take_go_away(&self, last_stream_id: [u8; 4]) {
@@ -163,8 +166,9 @@ impl<S> PacedFrames<S> {
             // (1) and its stream id (4). Each `return` below waits for more of the payload.
             let length = (&header[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
             match header {
-                // A DATA frame of length 0, without flags. It has no effect, but h2 closes the
-                // connection if it sees too many. So change its type to one that h2 skips.
+                // A DATA frame of length 0, without flags. It has no effect, and ordinary traffic
+                // can contain many of them. But h2 mistakes that for an attack, and closes the
+                // connection. So change the frame's type to one that h2 skips.
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
                 // Look in a SETTINGS frame for the peer's limit on the size of headers. The whole
                 // payload must be buffered for that, so only frames under 256 bytes are inspected,

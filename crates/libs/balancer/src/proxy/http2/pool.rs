@@ -53,13 +53,15 @@ struct Connection {
     sender: RefCell<SendRequest<Bytes>>,
     limits: Limits,
     peer: Arc<Peer>,
-    /// Tells the pool when this connection should get no new requests, for example because a TLS
-    /// certificate that it was opened with is about to expire.
+    /// A handle for observing this connection's socket. The pool calls its `is_retired` to learn
+    /// whether the connection should get no new requests, for example because a TLS certificate
+    /// that it was opened with is about to expire.
     probe: Probe,
     /// The task that reads and writes the connection's frames.
     task: JoinHandle<()>,
-    /// Each upload that the instance has stopped reading holds a clone, so the reference count
-    /// shows whether there is such an upload.
+    /// Keeps new requests off this connection while the instance has stopped reading the body of a
+    /// request on it. Each such request holds a clone, so a reference count above 1 means that
+    /// there is one.
     stall_marker: Rc<()>,
 }
 
@@ -136,9 +138,9 @@ impl Pool {
         }
     }
 
-    /// Removes from the pool the connections that are closed, or too old for new requests. Of the
-    /// remaining connections, the first always stays, and each later one stays only while it has
-    /// streams.
+    /// Removes from the pool the connections that are closed, too old for new requests, or idle.
+    /// The first usable connection in the pool's list stays even if it is idle, so that the next
+    /// request need not open a new one.
     ///
     /// Removing a connection does not interrupt its requests, because each request holds its own
     /// reference to the connection.

@@ -121,10 +121,10 @@ impl Attempt<'_> {
             idle_connection = match error {
                 error if !body.can_restart() => return Err(error.into()),
                 // The backend sent GOAWAY without processing this request, so send the request
-                // again. `GoneAway` means that the backend did accept other requests on the
-                // connection, so each such retry means that another request has made progress. The
-                // retries are not counted, because any limit would fail a burst of requests to a
-                // backend that takes only a few on each connection.
+                // again. These retries have no limit, because a limit would fail a burst of
+                // requests to a backend that takes only a few on each connection. The burst still
+                // gets through, because `GoneAway` is reported only if the backend has accepted
+                // some request on the connection.
                 SendError::GoneAway(_) => take_idle(),
                 SendError::NotSent if is_reused => take_idle(),
                 // The other idle connections are probably closed too, so open a new one.

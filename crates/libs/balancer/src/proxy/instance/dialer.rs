@@ -61,7 +61,9 @@ impl Dialer {
 /// Distinguishes an unreachable instance from a shortage of resources in this process.
 fn connect_error(error: &io::Error, address: &str) -> ConnectError {
     match Errno::from_io_error(error) {
-        // On macOS, connecting to port 0 also fails with this error.
+        // `ADDRNOTAVAIL` usually means that this machine has no free local port, which the next arm
+        // handles. But macOS also returns it if the instance was registered with port 0. The fault
+        // then lies with the instance.
         Some(Errno::ADDRNOTAVAIL) if address.ends_with(":0") => {
             ConnectError::Unreachable(error.to_string())
         }

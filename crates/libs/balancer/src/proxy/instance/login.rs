@@ -63,9 +63,11 @@ impl Logins {
             Some((index, target))
         })?;
         let connection = logins.remove(index).connection;
-        // Do not reuse the connection if its last request was not written completely. Also do not
-        // reuse it if the service has no healthy instance, and the grace period for using the last
-        // known instances is over.
+        // Do not reuse the connection if its last request was not written completely.
+        //
+        // When a service has no healthy instance, the balancer keeps using the last known ones for
+        // a limited time. Once that time has expired, they must get no more requests, not even over
+        // this connection.
         if !connection.has_sent() || selection.has_expired(now()) {
             return None;
         }

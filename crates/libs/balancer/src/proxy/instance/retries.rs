@@ -78,15 +78,18 @@ impl Delivery<'_> {
             let selection = service.selection().await;
             let is_retry = last_result.is_some();
             // NTLM and Negotiate authenticate a whole connection. If this client has logged in on a
-            // connection to a backend, send the request over that same connection. A retry of the
-            // request does not do so, and selects an instance as usual.
+            // connection to a backend, send the request over that same connection. A retry gives up
+            // the login and selects an instance as usual, because it should go to an instance that
+            // has not been tried yet.
             let (target, login_connection) = match self.logins.take(service, &selection) {
                 Some((target, connection)) if is_http1 && !is_retry => {
                     (Some(target), Some(Connection::Http1(connection)))
                 }
                 unusable => {
-                    // `logins.take` may have returned a connection that this client authenticated
-                    // earlier. This attempt cannot use that connection, so close it.
+                    // `unusable` may hold a connection on which this client has logged in with NTLM
+                    // or Negotiate. That connection is used only for the first attempt of an HTTP/1
+                    // request. This attempt is then a retry or uses HTTP/2, so close the
+                    // connection.
                     drop(unusable);
                     let target = self.select(&selection, &attempts.tried, last_result.as_deref());
                     (target, None)
@@ -175,7 +178,8 @@ impl Delivery<'_> {
         }
 
         // No untried instance is left. An instance may be tried again if the route has a retry
-        // policy, or if the last instance only refused the stream.
+        // policy. That is also allowed if the last instance turned the HTTP/2 stream away, because
+        // it has then not processed the request.
         let last = last?;
         if self.route.retries.is_none() && !is_stream_refused(last) {
             return None;
@@ -412,9 +416,9 @@ fn record_outcome(
 
 /// Returns true if a response reports success, both in its HTTP status and in any gRPC status.
 ///
-/// The balancer takes such a response as proof that the backend supports the request's HTTP
-/// version. An error response is no proof, because it may come from a sidecar proxy in front of the
-/// backend.
+/// The balancer learns from such responses which HTTP versions a backend supports, so that it does
+/// not blame the backend for failures in another version. An error response proves nothing, because
+/// a sidecar proxy may have produced it without reaching the backend.
 fn is_success(answer: &Response<InstanceBody>) -> bool {
     answer.status().as_u16() < 400
         && answer

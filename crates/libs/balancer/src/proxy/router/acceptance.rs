@@ -10,8 +10,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::Exchange;
 use crate::proxy::tls::InstanceStream;
 
-/// Wraps a connection to an upstream server, and tells `exchange` whether the first read succeeds.
-/// With TLS, only that read shows whether the server has really accepted the connection.
+/// Wraps a connection to an upstream server, in order to find out whether the server has really
+/// accepted it. A TLS server can still reject a connection after the proxy has finished its side of
+/// the handshake, and only the first read reveals that. The result of that read is reported to the
+/// observer in `exchange`.
 pub struct WatchedInstance<'a> {
     pub stream: InstanceStream,
     /// The observer that must be told whether the upstream server has accepted the connection. A

@@ -25,8 +25,9 @@ pub trait Admission: Send + Sync {
     fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>>;
 }
 
-/// Decides which clients may connect to one listener, and creates a handler for each. The proxy
-/// performs the TLS handshake for it.
+/// Decides which clients may connect to one listener, and creates a handler for each. An
+/// implementation only supplies the TLS configuration, and the proxy performs the handshake with
+/// the client.
 pub trait Acceptor: Send + Sync {
     fn has_tls(&self) -> bool;
 
@@ -161,7 +162,9 @@ async fn handshake_and_ask(acceptor: Arc<dyn Acceptor>, arrival: Arrival) -> Opt
             Some(Admitted::of_tls_stream(stream, addresses, handler))
         }
         Err(error) => {
-            // The acceptor is told about the failed handshake, but there is no connection to serve.
+            // `acceptor` decides which clients may connect. Report the failed TLS handshake to it,
+            // for example so that it can log the error. Its answer is ignored, because there is no
+            // connection to serve.
             acceptor.admit(addresses, Err(error));
             None
         }

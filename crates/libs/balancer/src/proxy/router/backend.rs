@@ -42,7 +42,8 @@ pub struct Backend {
     /// True to send the instance's address and port as `Host`.
     pub sends_address_as_host: bool,
     /// Produces the bytes that start each connection to an instance, such as a PROXY protocol
-    /// header. Such a connection serves only the client for which it was opened.
+    /// header. These bytes tell the instance who the client is. So if this is set, a connection to
+    /// an instance is never shared between clients.
     pub preamble: Option<fn(Addresses) -> Vec<u8>>,
     /// A function that supplies the server name for each TLS handshake with an instance, in place
     /// of the fixed setting `instance_server_name`. The service mesh needs this, because its names
@@ -57,8 +58,9 @@ pub struct Backend {
 /// `server_name` and `lifetimes`.
 pub struct Family {
     rules: Arc<Rules>,
-    /// Counts the instances at each address, across all backends that share this `Family`. Idle
-    /// connections to an address are kept only while some instance has that address.
+    /// A `Family` is a group of backends that share one pool of connections. This map counts how
+    /// many of their instances have each address. Idle connections to an address are kept only
+    /// while some instance has that address.
     addresses: Mutex<HashMap<String, u32>>,
 }
 
@@ -76,16 +78,17 @@ impl Backend {
     /// # Errors
     /// Fails if the settings specify no service, or an invalid `instance_server_name`.
     pub fn new(settings: LoadBalancer, tls: Option<Arc<ClientConfig>>) -> io::Result<Backend> {
-        // An `Instance` also describes where the balancer itself runs: its node, zone and region.
-        // These stay empty here, because the balancer's location is not known.
+        // To prefer nearby instances, the balancer needs its own node, zone and region, which it
+        // takes in the form of an `Instance`. This constructor is not given that location, so pass
+        // an empty one.
         let unknown_place = Instance::default();
         let (family, mut needed_services) = Family::new(settings, tls, unknown_place)?;
         let Rules {
             services, settings, ..
         } = &*family.rules;
-        // The channel `needed_services` yields a handle for each service that the balancer needs.
-        // If `settings` names a service, `Family::new` has already sent the handle for it, so
-        // `try_recv` is enough.
+        // The channel `needed_services` yields one handle for each service, through which the
+        // service's instances are supplied later. If `settings` names a service, the call of
+        // `Family::new` above has already sent its handle, so there is no need to wait.
         let instances = needed_services.try_recv().ok();
         let service = services.get(&settings.service);
         let (Some(instances), Some(service)) = (instances, service) else {
@@ -151,8 +154,9 @@ impl Backend {
     /// Ranks the backend for failover. A lower rank is better:
     ///
     /// - 0: it has a working instance, or its instances are not known yet.
-    /// - 1: all of its instances are ejected, or are only kept in case their agents are restarting.
-    /// - 2: it has no healthy instances.
+    /// - 1: it has only doubtful instances. Either their requests keep failing, or the catalog does
+    ///   not show them as healthy, but perhaps only because their agents are restarting.
+    /// - 2: it has no instance to try at all.
     pub fn rank(&self) -> u8 {
         let selection = self.service.selection.borrow();
         let now = now();

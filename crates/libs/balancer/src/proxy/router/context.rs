@@ -70,7 +70,8 @@ impl RequestContext<'_> {
             upstreams: &rules_and_pools.upstreams,
             route: &route,
             // `logins` keeps the connections on which a client has logged in with NTLM or
-            // Negotiate. Passing a temporary value means that none of them outlives this request.
+            // Negotiate. This request is the proxy's own, and must not share such connections with
+            // the client. So pass an empty, temporary list.
             logins: &Rc::default(),
             interim: &self.interim.silent(),
             deadline: None,

@@ -63,11 +63,13 @@ pub trait Session {
     /// client is a trusted proxy, the proxy appends to them instead.
     fn names_client(&self) -> bool;
 
-    /// Chooses the backend for a request, or for the whole connection if `request` is `None`.
-    /// `origin` is the address of the client, or the address that a trusted proxy reports.
+    /// Chooses the backend for an HTTP request. For a plain TCP connection, `request` is `None`,
+    /// and the backend gets the whole connection. `origin` is the address of the client, or the
+    /// address that a trusted proxy reports.
     ///
     /// # Errors
-    /// Returns the response for the client if the request must not be forwarded.
+    /// Fails if nothing may be forwarded. An HTTP client gets the error as its response, and a TCP
+    /// connection is closed.
     fn route(
         self: Rc<Self>,
         request: Option<&mut Parts>,
@@ -108,7 +110,8 @@ impl Choice {
     }
 }
 
-/// Routes the HTTP requests of one connection, in place of its session's `route` method.
+/// Routes the HTTP requests of one client connection. If `Session::director` returns a `Director`
+/// for a connection, the proxy uses it instead of calling `Session::route`.
 #[deprecated(note = "implement `Handler`")]
 pub trait Director {
     /// Called with each request as its client sent it, before the balancer changes any header.
@@ -124,8 +127,8 @@ pub trait Director {
     ) -> Direction<'a>;
 
     /// Called for a request that the balancer answers itself without routing it, such as one with
-    /// an invalid host. It may return an observer, which is then told about the balancer's
-    /// response.
+    /// an invalid host. To learn what the balancer responds, for example to log it, return an
+    /// `Exchange`. The balancer then reports its response to that object.
     fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>>;
 }
 

@@ -65,7 +65,9 @@ pub struct Addresses {
     pub local: SocketAddr,
 }
 
-/// The retries that a route asks for, in addition to those that are always safe.
+/// Says when the proxy should retry the requests of a route. Even without a policy, the proxy may
+/// retry if that can do no harm: if the instance has not processed the request, or if the method is
+/// idempotent.
 #[derive(Debug)]
 pub struct RetryPolicy {
     /// The maximum number of retries of one request.

@@ -50,7 +50,9 @@ pub trait Handler {
         None
     }
 
-    /// Returns a future that completes when the connection must be closed.
+    /// Returns a future with which the handler can close the client's connection at any time, for
+    /// example because the client has lost its permission. The proxy closes the connection when the
+    /// future completes.
     fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(pending())
     }
@@ -101,8 +103,9 @@ pub enum Decision {
     Respond(Reply),
 }
 
-/// A decision that a handler may have to wait for. This is not simply a future, because most
-/// requests need no waiting and should not pay for an allocation.
+/// A handler's decision whether to forward a request, respond to it or refuse it. The decision is
+/// either ready, or still to be awaited. This is not simply a future, because most requests need no
+/// waiting and should not pay for an allocation.
 pub enum MaybePending<'a> {
     Ready(Result<Decision, Refusal>),
     /// The future is dropped if the client disconnects.
@@ -130,8 +133,8 @@ pub struct Forward {
 /// The set of instances from which the proxy selects one.
 pub(in crate::proxy) enum Destination {
     Backend(Arc<Backend>),
-    /// A service that is named by the balancer's own routing settings. Those settings route the
-    /// requests of connections that have no custom `Handler`.
+    /// The instances of a service that the balancer's configuration names. This variant is used if
+    /// the program that uses this crate has supplied no `Handler` to choose a backend.
     Service(Arc<Service>),
 }
 
@@ -210,8 +213,11 @@ impl Dispatch<'_> {
     }
 }
 
-/// Sends the requests of `Dispatch::call`. The proxy implements this trait, so that the interface
-/// for handlers does not depend on the code that calls them.
+/// Sends an additional request to a backend on behalf of a handler, for example to ask an
+/// authentication service about a client. `Dispatch::call` uses this.
+///
+/// It is a trait so that this module need not depend on the proxy's forwarding code, which
+/// implements it.
 pub(super) trait RequestSender {
     fn send<'a>(
         &'a self,

@@ -99,8 +99,8 @@ pub(in crate::proxy) async fn prepare(
         Destination::Service(service) => NextHop::of_service(listener, service),
     };
     // A gRPC call must be forwarded over HTTP/2, and is recognized by its `Content-Type`. The
-    // routing code may have rewritten that header. A reverse proxy goes by the rewritten header,
-    // while a service mesh proxy keeps to the protocol that the client chose.
+    // routing code may have rewritten that header. In a service mesh, such a rewrite must not
+    // change the protocol that the client chose, so the mesh modes use the header as it arrived.
     let is_grpc = match mode {
         ProxyMode::Reverse => is_grpc_call(head),
         ProxyMode::Mesh | ProxyMode::MeshIngress => arrived_as_grpc,
@@ -176,8 +176,9 @@ impl NextHop {
     /// Finds the service that should get a request for `backend`, and the connection pools through
     /// which to reach that service's instances.
     ///
-    /// Normally, that is the backend's own service. But if the proxy acts as a reverse proxy and
-    /// the backend is configured with `service = "*"`, the request's host name selects the service.
+    /// Normally, that is the backend's own service. But if the backend is configured with `service
+    /// = "*"`, the request's host name selects the service. Proxies in a service mesh do not
+    /// support that setting.
     pub(super) fn of_backend(
         backend: &Backend,
         head: &mut Parts,
@@ -203,8 +204,11 @@ impl NextHop {
     }
 
     /// Rewrites the head of a request for the service instance that will receive it, for example by
-    /// setting the HTTP version. Returns the connection pools to use, and a `Route` that names the
-    /// service. The caller must fill in the other fields of the `Route`, such as the retry policy.
+    /// setting the HTTP version.
+    ///
+    /// Also returns what is needed to send the request: the connection pools, and a `Route`, which
+    /// holds the destination service and the options for delivery. Options that the handler
+    /// chooses, such as the retry policy, are left for the caller to set.
     pub(super) fn prepare(
         self,
         head: &mut Parts,

@@ -31,12 +31,13 @@ fn source_for(wildcard: IpAddr, distant: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// Finds the interfaces that have default routes. They are the ones that own `sources`, the local
-/// addresses from which packets to distant networks are sent.
+/// Finds the interfaces through which the default routes lead, without reading the routing table.
+/// They are the interfaces that own `sources`, the local addresses from which packets to distant
+/// networks are sent.
 ///
-/// The machine's default interface is preferably one with an IPv4 route to a gateway
-/// (`to_gateway`). The routing table is not available here, so any IPv4 interface that is not a
-/// tunnel is assumed to have such a route.
+/// The result also says whether the IPv4 default route leads to a gateway (`to_gateway`). An
+/// address does not show that, so it is assumed unless the interface is a point-to-point link, such
+/// as a tunnel.
 fn from_sources(addresses: &[InterfaceAddress], sources: Sources) -> DefaultRoutes {
     let ipv4 = interface_with(addresses, sources.ipv4);
     let ipv6 = interface_with(addresses, sources.ipv6);

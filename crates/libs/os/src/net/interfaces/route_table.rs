@@ -3,8 +3,9 @@
 use super::{DefaultRoutes, InterfaceAddress};
 use crate::files::read_lossy;
 
-/// Finds the interface of the default IPv4 route that leads to a gateway, and that of any default
-/// route. For the latter, IPv4 is preferred to IPv6.
+/// Finds the two candidates for the machine's default interface. The first choice, `to_gateway`,
+/// has an IPv4 default route that leads to a gateway. The fallback, `other`, has a default route of
+/// any kind, preferably for IPv4.
 pub fn default_routes(_: &[InterfaceAddress]) -> DefaultRoutes {
     let read = |path: &str| read_lossy(path).unwrap_or_default();
     let ipv4_routes = read("/proc/net/route");

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use super::PeerState;
 
-/// Reads the state of a TCP connection from the kernel. It needs no fields, because Linux itself
-/// tracks the connection's progress. The unused parameters of its methods exist for the
-/// implementation on other systems.
+/// Reads the state of a TCP connection from the kernel.
+///
+/// The implementation for other systems must count the written bytes itself, and so has fields and
+/// takes extra arguments. Linux reports everything that is needed, so this struct is empty and
+/// ignores those arguments.
 #[derive(Clone)]
 pub struct Gauge;
 

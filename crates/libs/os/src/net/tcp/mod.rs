@@ -92,9 +92,9 @@ impl PeerState {
     /// The result is the time since the kernel last sent data on this connection. The kernel sends
     /// waiting data as soon as the peer has room, so the peer has taken nothing since then.
     pub fn pause(&self) -> Option<Duration> {
-        // Data that was sent but not acknowledged is still on its way to the peer, unless the
-        // connection has been closed. `has_unsent` needs no `is_closed` test, because it is always
-        // false for a closed connection.
+        // Written data is waiting for the peer if it has not been sent yet, or has not been
+        // acknowledged yet. Neither counts on a closed connection. Only the second case must test
+        // for that, because `has_unsent` is false once the connection is closed.
         let awaits_acknowledgement = self.has_unacknowledged && !self.is_closed;
         if self.has_unsent || awaits_acknowledgement {
             Some(self.since_sent)

@@ -51,8 +51,9 @@ fn fill<const BYTES: usize>(
             Ok(packet) => packets.push(packet),
             Err(error) if packets.is_empty() => return Err(error),
             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-            // More packets may be waiting behind this error, so continue. If the error persists,
-            // the next call reports it.
+            // Receiving into this buffer has failed, but the socket may still have more packets.
+            // Mark the buffer as empty, and go on with the next one. If the error persists, the
+            // next call of this function reports it.
             Err(_) => packets.push(None),
         }
     }

@@ -172,7 +172,8 @@ extern "C" fn take_sample(_signal: libc::c_int) {
     let Ok(mut samples) = SAMPLES.try_lock() else {
         return;
     };
-    // Pushing beyond the reserved capacity would allocate.
+    // A signal handler must not allocate, because it may have interrupted the allocator. So drop
+    // the sample if the preallocated buffer is full.
     if let Some(buffer) = samples.as_mut()
         && buffer.len() < WAITING_MAX
     {

@@ -16,8 +16,10 @@ pub const DEPTH_MAX: usize = 64;
 /// An address within each function, the innermost first, padded with zeros.
 pub type Stack = [usize; DEPTH_MAX];
 
-/// Captures the stack of the current thread. Only the first call in a process may allocate, so
-/// later calls are safe in a signal handler.
+/// Captures the stack of the current thread.
+///
+/// The first call in a process might allocate memory, which is not safe in a signal handler. So
+/// call this once before installing a handler that uses it. Later calls do not allocate.
 pub fn current() -> Stack {
     let mut stack = [0; DEPTH_MAX];
     let mut free_slots = stack.iter_mut();
