@@ -22,7 +22,8 @@ fn main() {
         rerun_if_sources_change();
         return;
     }
-    // In other builds, rerun this script after each commit and each switch of the branch.
+    // In a release build, the embedded revision must be exact. So rerun this script after each
+    // commit and each switch of the branch.
     for file in ["HEAD", "logs/HEAD"] {
         let path = git_if_tracked(&["rev-parse", "--git-path", file]);
         if let Some(path) = path.filter(|path| Path::new(path).exists()) {

@@ -78,8 +78,11 @@ pub fn main() -> ExitCode {
 }
 
 /// Returns the first argument that must be rejected because it is not valid UTF-8. Most commands
-/// handle only text, so they reject every such argument. A few `kv` commands accept arbitrary
-/// bytes, and reject an argument only if its lossy UTF-8 form equals that of a different argument.
+/// handle only text, so they reject every such argument.
+///
+/// A few `kv` commands accept arbitrary bytes. Their arguments are parsed as lossy UTF-8, and the
+/// original bytes are later looked up by that text. So these commands reject an argument only if a
+/// different one has the same lossy text, because the lookup could then return the wrong bytes.
 pub fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
     // These `kv` commands accept any bytes as keys and values.
     let takes_bytes = match arguments {

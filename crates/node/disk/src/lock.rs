@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 /// The name of the lock file in the data directory.
 const LOCK_FILE_NAME: &str = "lock";
 
-/// The most bytes to read for the error message: the digits of a process id.
+/// The most bytes to read from the lock file. The file holds only the id of the process that has
+/// the lock, which is shown to a user who tries to start a second process.
 const PID_BYTES_MAX: u64 = 20;
 
 /// An exclusive lock on a data directory, which is released when this value is dropped.

@@ -26,8 +26,9 @@ use super::driver::Request;
 
 /// The maximum number of nodes for which a report includes an error message.
 const MESSAGES_MAX: usize = 100;
-/// A gossip key in an operator's keyring request is truncated to this length, so that the request
-/// fits into a packet. No valid key has this length, so the members still reject an overlong key as
+/// When an operator asks to install, use or remove a gossip key, at most this many bytes of the key
+/// are sent to the pool's members, so that the request fits into a packet. The limit is longer than
+/// any valid key. So a valid key arrives whole, and the members still reject an overlong key as
 /// invalid.
 const SENT_KEY_BYTES_MAX: usize = 33;
 
@@ -74,7 +75,9 @@ impl PoolKeys {
             }
         }
 
-        // A member that has failed or left in the meantime is not reported as silent.
+        // The query has timed out. Record `None` for each member that has not answered, so that the
+        // operator sees who is missing. Skip members that have failed or left in the meantime,
+        // because no answer can be expected from them.
         for node in unanswered.intersection(&self.live_members()) {
             answers.insert(node.clone(), None);
         }
@@ -151,9 +154,10 @@ fn reports(pools: &[(bool, &PoolKeys)], answers: Vec<Answers>) -> Vec<PoolReport
 /// Returns the error that a member would report for `action`, judging by its list of keys.
 fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
     if let Some(message) = &list.failure {
-        // The member could not list its keys, so `action` would fail there too, usually with the
-        // same error. The exception is an empty keyring, for which listing and changing the keys
-        // have different error messages.
+        // Before changing the gossip keys, we ask each member to list its keys, to find out whether
+        // the change would succeed everywhere. This member could not even list them, so predict
+        // that the change would fail there with the same error. An empty keyring has one error
+        // message for listing and another for changing, so translate that one.
         return match KeyError::decode(message) {
             Some(KeyError::Empty) => Some(KeyError::NothingToModify.to_string()),
             _ => Some(message.clone()),

@@ -199,8 +199,9 @@ impl Gossip {
         self.knows_pool.subscribe()
     }
 
-    /// Records that there is no other agent to join, so that the member list counts as complete.
-    /// Despite its name, this is a setter.
+    /// Records that there is no other agent to join. This releases the tasks that wait, through
+    /// `knows_pool`, for a complete list of the gossip pool's members. Despite its name, this
+    /// method is a setter.
     pub fn is_alone(&self) {
         self.knows_pool.send_replace(true);
     }

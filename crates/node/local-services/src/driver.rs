@@ -87,9 +87,9 @@ impl Driver {
         let mut heartbeat_write = TaskSet::default();
         loop {
             // The agent periodically writes a timestamp to disk, the heartbeat. At the next start,
-            // that timestamp shows whether the check results saved on disk are recent. So no
-            // heartbeat may be written while the disk still holds outdated results, or they would
-            // look recent.
+            // it restores the saved results of health checks only if that timestamp is recent.
+            // After a long downtime, the saved results are outdated. No heartbeat may be written
+            // until they have been removed from disk, or the next start would take them for recent.
             let is_heartbeat_wanted = self.disk.is_some() && self.core.may_write_heartbeat();
             let deadline = self.core.next_deadline().map(|at| self.began + at);
             let far_future = self.began + Duration::from_secs(u64::from(u32::MAX));
@@ -195,7 +195,8 @@ impl Driver {
         }
     }
 
-    /// Passes one input to the core, and carries out the effects that it returns.
+    /// Passes one event to `AgentCore`, the state machine that manages this agent's services and
+    /// checks. Then performs the I/O that `AgentCore` asks for in response.
     fn step(&mut self, input: Input) {
         for effect in self.core.step(self.began.elapsed(), input) {
             self.perform(effect);

@@ -178,9 +178,10 @@ impl CaSettings {
             let given = given_values(config).rfind(|(key, _)| is_same_field(name, key));
             let (json, is_from_files) = match given {
                 Some((_, value)) => (value.to_string(), false),
-                // Settings from the configuration files normally apply to one datacenter only. The
-                // root's lifetime is the exception: it is passed on to the other datacenters,
-                // because they all use the same roots.
+                // The operator has not set this value through the API. Such values are normally not
+                // sent to other datacenters, because each datacenter has its own configuration
+                // files. But send the lifetime of root certificates anyway, because all datacenters
+                // use the same roots.
                 None if matches!(setting, Setting::RootTtl) => {
                     (Value::from(normalized.as_str()).to_string(), true)
                 }

@@ -97,8 +97,8 @@ pub(super) struct Series {
     pub id: Id,
     pub epoch: Arc<Epoch>,
     slots: [Slot; 2],
-    /// The number of older values. `slots` counts only the values of the current and the previous
-    /// reporting interval, so this is needed to compute the all-time count.
+    /// How many values this metric recorded before the previous reporting interval. `slots` covers
+    /// only the current and the previous interval, so this is needed to compute the all-time count.
     earlier_count: AtomicU64,
     /// The sum of all older values. `slots` holds only the values of the current and the previous
     /// reporting interval.

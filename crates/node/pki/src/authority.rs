@@ -173,9 +173,10 @@ impl Authority {
         // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
         // with a stand-in issuer, and `sign_as_issuer` then puts in the real issuer and signature.
         let mut stand_in = CertificateParams::default();
-        // The new certificate names its issuer by the CA's key identifier. If the CA has none
-        // (`key_id` is `None`), the code above has turned that X.509 extension off, so the empty
-        // value used here never appears in the certificate.
+        // `stand_in` is a placeholder for the CA, with which rcgen builds a draft of the
+        // certificate. Give it the real CA's key id, which rcgen copies into the draft's Authority
+        // Key Identifier extension. If the CA has no key id, that extension is left out, so the
+        // empty default is never used.
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
         let signed = self.sign_as_issuer(draft.der())?;

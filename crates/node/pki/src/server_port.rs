@@ -186,8 +186,10 @@ impl PortTls {
             };
         }
 
-        // A peer that could have connected without TLS needs no valid certificate. The exception is
-        // a peer that claims to be a server: it needs one whenever a CA is configured.
+        // If the settings let this peer connect without TLS at all (`allows_plain_text`), a bad
+        // certificate is normally no reason to refuse it. Connections between servers are stricter,
+        // because they carry Raft's traffic: if a CA is configured, a server that uses TLS must
+        // present a valid certificate.
         let must_prove_to_be_server = purpose == Purpose::Servers && !roots.is_empty();
         let is_certificate_optional = allows_plain_text && !must_prove_to_be_server;
         match self.verify_peer(chain, purpose, now, built_in) {

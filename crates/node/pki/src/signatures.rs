@@ -34,11 +34,12 @@ impl Statement for Seal {
 pub struct Note {
     /// The SHA-256 hash of the agent's self-signed certificate.
     pub certificate: [u8; 32],
-    /// When the agent's permission to share cached service instances with other agents expires, in
-    /// milliseconds since 1970.
+    /// When this permit expires, in milliseconds since 1970. A server issues the permit to a client
+    /// agent, which must show it to other agents before they exchange cached service instances with
+    /// it.
     pub until_ms: u64,
-    /// True if the server that signed this `Note` verified that the agent's ACL token may read all
-    /// services and nodes. False if ACLs were disabled.
+    /// True if ACLs were enabled when a server signed this permit for an agent. With ACLs enabled,
+    /// the server signs only if the agent's token may read all services and nodes.
     pub is_checked: bool,
 }
 

@@ -80,11 +80,13 @@ impl<T: Clone> EarlyCertificate<T> {
     /// certificate seems to start in the future, so this type stores it for later. A later call
     /// returns the stored certificate once it has become valid.
     ///
-    /// If no certificate is valid and the agent has no usable one either, returns `new` anyway.
+    /// `has_usable_certificate` says whether the agent already has a certificate that it can keep
+    /// using. If it has none, `new` is returned as a last resort even though it seems invalid.
     /// Peers will accept it if only this machine's clock is wrong.
     ///
     /// # Errors
-    /// Fails if no certificate is valid, and the agent should keep the one that it is using.
+    /// Fails if neither `new` nor the stored certificate is valid, and the agent can keep the one
+    /// that it is using.
     pub fn choose(
         &mut self,
         new: T,

@@ -218,7 +218,9 @@ impl ServerCertVerifier for LaterVerifier {
 type Check =
     dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), Error> + Send + Sync;
 
-/// Requires a certificate, and lets a custom function accept or refuse it.
+/// A rustls verifier for either end of a TLS handshake. It requires the peer to present a
+/// certificate, and leaves it to the function `check` to decide whether that certificate is
+/// trusted.
 pub struct CheckVerifier {
     check: Box<Check>,
     /// True if a server that is dialled by a host name must have a certificate for that name.

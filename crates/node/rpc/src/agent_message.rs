@@ -93,7 +93,8 @@ pub enum AgentWork {
     KnowsTokens,
     /// Like `Signal` (a request to the leader, such as a session renewal), but with an ACL token.
     SignalOf(Caller, Signal),
-    /// Run one step of a backup with the token of a caller.
+    /// Begin a backup of the state, or download its next chunk, on behalf of the `Caller`'s ACL
+    /// token. The number identifies the backup, and the `ExportStep` says which of the two to do.
     ExportOf(Caller, u64, ExportStep),
     /// Verify a credential from another system, and issue a token for it.
     Login(Box<Login>),
@@ -189,8 +190,9 @@ pub enum Reply {
     Login(LoginOutcome),
     /// The outcome of `AgentWork::Call`.
     Called(CallOutcome),
-    /// A list of all instances of a service, and the server's signature of it. A subscribing agent
-    /// can ask for this list, in order to pass it on to other agents while no server is reachable.
+    /// A list of all instances of a service, and the server's signature of it. A client agent that
+    /// watches the service can ask for this list, and pass it on to other agents while no server is
+    /// reachable. The signature proves to those agents that the list came from a server.
     Seal(Seal, Bytes),
 }
 

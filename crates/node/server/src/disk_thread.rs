@@ -23,7 +23,8 @@ pub(crate) enum DiskJob {
     /// A helper thread creates the Raft log's next segment file in advance and fills it with
     /// zeroes, so that later appends are fast. This job reports that thread's result.
     Prefilled(Result<(), DiskError>),
-    /// Clients have queued new writes, so run the consensus core on this thread to process them.
+    /// Clients have queued new writes, and the disk thread should pass them to Raft. It has to
+    /// append them to the log afterwards anyway, so this saves waking a second thread.
     Turn,
     /// Close the log and end the thread.
     Stop,
@@ -73,7 +74,9 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         if let Err(error) = self.run_until_stopped(&mut prefill_thread) {
             self.replica.send(ReplicaJob::Failed(error.into()));
         }
-        // The directory must not be opened again while a thread still writes to it.
+        // A helper thread may still be creating the log's next segment file. Wait for it before
+        // closing the log. Otherwise it could still be writing when a restarted server opens the
+        // same log directory.
         if let Some(thread) = prefill_thread {
             let _ = thread.join();
         }
@@ -82,11 +85,12 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         }
     }
 
-    /// Waits up to `wait` for the next disk job.
+    /// Waits up to `wait` for the next job that needs the disk.
     ///
-    /// While it has no disk work, this thread also runs Raft and the state machine whenever a
-    /// `DiskJob::Turn` asks for that. Such a job does not restart the timeout, so a stream of them
-    /// cannot postpone the log writer's timers.
+    /// Meanwhile, this function handles each `DiskJob::Turn`, which asks this thread to pass
+    /// clients' writes to Raft, to save waking another thread. Those jobs do not restart the
+    /// timeout. Otherwise a stream of them could postpone what the log writer does on a timeout,
+    /// such as retrying a failed append.
     fn next_job(&self, wait: Duration) -> Result<DiskJob, RecvTimeoutError> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
@@ -111,10 +115,10 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         prefill_thread: &mut Option<JoinHandle<()>>,
     ) -> Result<(), AppendError> {
         loop {
-            // Publish whether this thread is idle or busy with the disk. Code that queues a
-            // client's write reads this to choose which thread should run Raft for the write. It
-            // prefers this thread, but wakes the dedicated Raft thread if this one has been busy
-            // for too long.
+            // Publish whether this thread is idle or busy with the disk. This thread has to append
+            // each client's write to the log, so it normally also passes the write to Raft, which
+            // saves waking the Raft thread. But if this thread has been busy for too long, the code
+            // that queues a write wakes the Raft thread after all.
             self.replica.turns.set_disk_busy(false);
             let wait = self.writer.wait_max().unwrap_or(IDLE_INTERVAL);
             let job = self.next_job(wait);
@@ -131,8 +135,9 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
             let mut handle_output = |output| match output {
                 LogOutput::Event(event) => {
                     log_event(event);
-                    // Queue the event for Raft. Use `push`, which does not wake the Raft thread,
-                    // because this thread processes the queue itself in the next statement.
+                    // Queue the log's event for Raft, without waking the Raft thread. Waking a
+                    // thread costs more than handling the event, so the next statement processes
+                    // Raft's queue right here.
                     replica.push(ReplicaJob::Input(Input::Log(event)));
                     // Process Raft's job queue, including the log event that was just pushed, right
                     // here on the disk thread. That is faster than waking the Raft thread to do it.
@@ -187,7 +192,8 @@ fn log_event(event: LogEvent) {
     }
 }
 
-/// Prefills a segment on a new thread.
+/// Starts a thread that creates the Raft log's next segment file in advance and fills it with
+/// zeroes, so that later appends to the file are fast. The result is sent to `jobs`.
 fn start_prefill<D: Disk + Clone + 'static>(
     plan: SegmentPlan,
     disk: &D,

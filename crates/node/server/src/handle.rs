@@ -72,8 +72,10 @@ pub struct Server {
     pub(crate) jobs: JobSender,
     pub(crate) profile: Arc<Profile>,
     pub(crate) metrics: Arc<RequestMetrics>,
-    /// True while Consul's servers in the gossip pool could elect a leader. This is a lock-free
-    /// copy of a part of the pool's `ServingPolicy`, because reads and DNS queries check it.
+    /// During a migration, Consul's servers share the gossip pool with this cluster. This is true
+    /// while enough of them are alive to elect a leader. They may then have newer data, so this
+    /// server refuses reads that need current data. The flag is copied from the pool's
+    /// `ServingPolicy`, so that reads can check it without a lock.
     pub(crate) consul_can_elect: Arc<AtomicBool>,
     /// Each running backup holds one of these permits.
     pub(crate) export_permits: Arc<Semaphore>,
@@ -233,9 +235,10 @@ impl Server {
                 // During a migration, Consul's servers may be in charge and have newer data than
                 // this cluster. Refuse a read that needs current data in that case.
                 //
-                // A blocking query is checked only after `ReadStep::Park` has registered it. If
-                // Consul's servers take charge later, all registered queries are woken and checked
-                // again. A query that was checked before it was registered could miss that wake-up.
+                // For a blocking query, make this test at `ReadStep::Wait`, when the query is
+                // already registered for wake-ups. If Consul's servers take charge later, all
+                // registered queries are woken and come through here again. With an earlier test,
+                // the query could miss that wake-up.
                 ReadStep::Done(Ok(_)) | ReadStep::Wait(_)
                     if needs_current_data && self.is_superseded() =>
                 {
@@ -522,17 +525,18 @@ impl ClusterStatus for Server {
             if cause.is_some() || !self.is_superseded() {
                 return cause;
             }
-            // During a migration, most reads fail with "no leader" because Consul's servers may
-            // have newer data. `Query::System` is exempt from that rule, so use it to test whether
-            // the leader really is unreachable.
+            // During a migration, Consul's servers may have newer data than this cluster. This
+            // server then refuses most reads with a "no leader" error, even if it has a leader.
+            // `Query::System` is never refused for that reason, so use it to test whether the
+            // leader really is unreachable.
             let read = Box::pin(self.ask_here(Query::System, Read::of(&Caller::Server)));
             let cause = match tokio::time::timeout(LEADER_PROBE_MAX, read).await {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
                     LEADER_SILENT
                 }
-                // The leader has answered, so the "no leader" error had another cause. During a
-                // migration from Consul, this Tribune cluster refuses reads with that error while
-                // Consul's servers may have newer data.
+                // This function explains why a client got a "no leader" error. Our test read has
+                // succeeded, so there is a leader. The real cause is a migration: this cluster
+                // refuses reads with that error while Consul's servers may have newer data.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

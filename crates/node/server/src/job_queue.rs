@@ -81,7 +81,8 @@ struct QueuedJob {
 #[derive(Clone)]
 pub(crate) struct JobSender {
     sender: Sender<QueuedJob>,
-    /// Wakes a thread to run the replica once a job is queued.
+    /// Several threads can process the queued jobs, but only one at a time. This chooses which of
+    /// them to wake when a job is queued.
     pub turns: Arc<Turns>,
     /// The total size of the queued jobs. Both ends of the queue share this counter.
     queued_bytes: Arc<AtomicUsize>,

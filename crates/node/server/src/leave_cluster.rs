@@ -33,9 +33,10 @@ pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> 
         return Ok(());
     };
 
-    // First record that the server joins `successor` at its next start. Only afterwards is the Raft
-    // log of the old cluster moved aside. A crash in between is harmless, because the record is
-    // ignored while a log exists.
+    // This server is leaving its cluster for the cluster `successor`. First write a file that tells
+    // the server to join `successor` at its next start. Only afterwards is the old cluster's Raft
+    // log moved aside. A crash in between is harmless, because the file is ignored while a log
+    // exists.
     let remembered = RememberedCluster {
         id: successor,
         earlier: None,

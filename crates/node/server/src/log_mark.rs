@@ -13,8 +13,10 @@ use tribune_state::View;
 const FILE: &str = "log-mark";
 
 /// Returns the Raft id and the last applied log position of the cluster's only server, or `None`
-/// unless there is exactly one. A single server applies only durable entries, so even after a crash
-/// its log must reach this position.
+/// unless there is exactly one.
+///
+/// The server saves both in the file `log-mark`, and refuses to start if its log later ends before
+/// that position. A single server applies only durable entries, so a crash alone cannot cause that.
 pub fn of(view: &View) -> Option<(u64, u64)> {
     let mut servers = view.servers();
     let only_server = servers.next()?;
@@ -40,8 +42,9 @@ pub fn write(data_dir: &Path, (raft_id, position): (u64, u64)) {
     let _ = file.and_then(|file| file.write_all_at(line.as_bytes(), 0));
 }
 
-/// Reads from the file `log-mark` how far the log is known to have reached. Returns `None` if the
-/// file is missing, is damaged, or belongs to another Raft id.
+/// Returns the Raft log position that this server saved in the file `log-mark` during an earlier
+/// run. If the log ends before that position, entries have been lost. Returns `None` if the file is
+/// missing, is damaged, or belongs to another Raft id.
 pub(super) fn read(data_dir: &Path, raft_id: u64) -> Option<u64> {
     let text = fs::read_to_string(data_dir.join(FILE)).ok()?;
     let position = text.strip_prefix(&format!("{raft_id:016x} "))?;

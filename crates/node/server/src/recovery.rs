@@ -114,10 +114,10 @@ impl SurvivingServer {
     pub fn lead_alone(mut self) -> Result<(), RecoverError> {
         self.data.check()?;
         let incarnation = random_uuid();
-        // The server gets a new Raft id, which is derived from the UUID `incarnation`. First save
-        // that UUID in `identity.json` as a pending value, in the field `recovered`. The server
-        // keeps its old id until the log contains the new one, and `finish` below then makes the
-        // switch.
+        // The server gets a new Raft id, so that messages from its old cluster cannot reach it. The
+        // id is derived from `incarnation`, and must be written both to `identity.json` and to the
+        // log. To survive a crash between the two writes, first save `incarnation` as a pending
+        // value. `finish` below switches to the new id only once the log contains it.
         self.identity.recovered = Some(incarnation);
         self.identity.save(&mut self.data_dir)?;
         // Making this server the only member of its cluster may lose writes that only the other

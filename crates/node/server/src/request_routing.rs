@@ -99,10 +99,11 @@ impl Cluster for Server {
         Box::pin(self.count(async move {
             let asks_agents = signal == Signal::AskForTokens;
             let mut outcome = self.signal_here(signal, caller.clone()).await?;
-            // The leader keeps a record of which ACL tokens each agent uses, and
-            // `Signal::AskForTokens` has just marked that record as outdated. Now ask all agents to
-            // report their tokens again. If they were asked first, a fresh report could arrive
-            // before the signal, and would be marked as outdated too.
+            // Restoring a backup must not remove the ACL tokens that agents are using, so the
+            // leader keeps a list of them. To refresh the list, `Signal::AskForTokens` has just
+            // marked all its entries as outdated. Now ask all agents to report their tokens again.
+            // In the opposite order, a fresh report could arrive first, and be marked as outdated
+            // too.
             if asks_agents {
                 Box::pin(calls::ask_for_tokens(self)).await;
             }

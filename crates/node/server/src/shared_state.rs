@@ -53,7 +53,8 @@ pub(crate) struct Shared {
     pub feeds: Feeds,
     /// Cancelled when the server is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
-    /// The rate limits for requests. `None` if none are configured, so that requests take no lock.
+    /// The rate limits for requests. This is `None` if no limits are configured, which spares each
+    /// request from locking the mutex.
     pub limits: ArcSwapOption<Mutex<RequestLimits>>,
     pub agents: SharedWithAgents,
 }

@@ -239,8 +239,8 @@ pub fn start(
         .map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
     let datacenter = config.rpc.datacenter.clone();
     // The RPC port verifies certificates against the roots of the built-in CA, which are stored in
-    // the cluster's replicated state. The port's settings were built before that state was loaded,
-    // so they contain an empty cell for a function that reads the state. Store that function now.
+    // the cluster's replicated state. The port was set up before that state was loaded. So give it
+    // a callback that returns the current state.
     let state = shared.clone();
     config
         .rpc
@@ -270,7 +270,9 @@ pub fn start(
         meter: Meter::new(metrics.clone(), clock.now()),
     };
     let (result_sender, ended) = oneshot::channel();
-    // `Turns` lets several threads run the driver, one at a time.
+    // Start the main thread for Raft and the state machine (`driver`). Waking a thread is
+    // expensive, so the disk and network threads may also run `driver` when they have an input for
+    // it. `Turns` makes sure that only one thread does so at a time.
     let turns = job_sender.turns.clone();
     spawn_thread(REPLICA_THREAD, move || {
         let mut result = turns.run(Box::new(driver));
@@ -393,7 +395,9 @@ fn own_replica_config(config: &ServerConfig, disk: Option<&FileDisk>) -> Replica
         was_down_long: disk
             .and_then(|disk| disk.root().parent())
             .is_some_and(was_down_long),
-        // A server elects itself at once only if it expects no other server and joins no agents.
+        // Make this server the only voter, so that it elects itself at once, if it expects no other
+        // server. Do not do that if it has addresses to join, because it may find an existing
+        // cluster there.
         voters: if config.bootstrap_expect == 1 && !config.joins {
             vec![id]
         } else {

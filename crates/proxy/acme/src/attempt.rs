@@ -128,8 +128,12 @@ struct Attempt<'a> {
     transport: Transport,
     record: NameRecord,
     early: Option<EarlyRetry>,
-    /// The modify index of the key from which the ACME account was read, or 0 until `obtain` has
-    /// read it. If the CA does not know the account, only that version of the key is deleted.
+    /// The modify index of the KV key from which the ACME account was read, or 0 until `obtain` has
+    /// read it.
+    ///
+    /// If the CA does not know the account, the key is deleted so that a new account gets created.
+    /// The deletion is a check-and-set with this index, because another load balancer may have
+    /// stored a new account meanwhile.
     account_index: u64,
     /// True if the CA has marked the certificate order as invalid. An invalid order cannot be
     /// resumed, so `fail` then deletes it from the KV store.
@@ -181,10 +185,9 @@ impl Attempt<'_> {
             chain: chain?,
             key: key.serialize_pem(),
         };
-        // `describe` fails if the downloaded certificate is damaged or does not match the private
-        // key. The order is deliberately left in the KV store in that case. The next attempt then
-        // downloads the certificate of the same order again, instead of making the CA issue a
-        // second certificate.
+        // `describe` fails if the downloaded certificate is unusable, for example because it is
+        // damaged. The order deliberately stays in the KV store in that case. The next attempt can
+        // then repeat the download, instead of making the CA issue a second certificate.
         let issued = order::describe(&secret, wall_ms())?;
         Ok((secret, issued))
     }

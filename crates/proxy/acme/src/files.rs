@@ -12,9 +12,9 @@ use crate::loader::FILES_POLL_INTERVAL;
 use crate::reporter::Reporter;
 use crate::status::{report, report_key};
 
-/// A background task that reports to `tribune status` which certificate files expire soon or cannot
-/// be read. Dropping this value stops the task. It contacts the cluster only while there is
-/// something to report.
+/// A background task that writes to a KV key which certificate files expire soon or cannot be read.
+/// The command `tribune status` reads that key and shows the problems. The task contacts the
+/// cluster only while there is something to report. Dropping this value stops the task.
 pub struct FileReporter(Reporter);
 
 impl FileReporter {

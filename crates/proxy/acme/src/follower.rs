@@ -49,8 +49,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 shared.snapshot.send_replace(Some(Arc::new(snapshot)));
             }
             Err(error) => {
-                // The debug level is enough here. The task that announces this balancer in the KV
-                // store (`shared.presence`) runs into the same error, and logs a warning.
+                // Reading the shared ACME state from the KV store has failed. Log that only at the
+                // debug level. Another task (`shared.presence`) regularly writes to the same store,
+                // and already logs a warning if it cannot.
                 tracing::debug!(%error, "a load balancer cannot read the state of its orders");
                 index = DO_NOT_BLOCK;
                 sleep(RETRY_PAUSE).await;

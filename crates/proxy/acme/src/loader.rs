@@ -33,8 +33,8 @@ pub(crate) const FILES_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// handshakes wait for them.
 const READS_AT_ONCE_MAX: usize = 16;
 
-/// A mismatch, for one host name, between the certificate that the cluster lists and the one that
-/// this balancer holds.
+/// A mismatch, for one host name, between the certificate that the KV store lists as current and
+/// the one that this load balancer has in memory.
 #[derive(PartialEq, Eq)]
 struct Difference {
     recorded_serial: Option<String>,
@@ -42,9 +42,11 @@ struct Difference {
     is_wanted: bool,
 }
 
-/// The host names whose certificate has already been synchronised between this load balancer and
-/// the KV store, each with the mismatch that prompted it. Some mismatches remain after
-/// synchronising. Remembering them avoids reading the same certificates from the KV store again and
+/// The host names for which this load balancer has already tried to reconcile its certificate with
+/// the one in the KV store, each with the mismatch that it saw.
+///
+/// A mismatch can persist. For example, a balancer does not upload its newer certificate for a name
+/// that it has stopped serving. Without this map, it would read the stored certificate again and
 /// again.
 type HandledDifferences = SortedMap<String, Difference>;
 
@@ -135,7 +137,8 @@ async fn reconcile_all(
 }
 
 /// Removes the expired certificates that no route needs. A name with a route keeps its expired
-/// certificate, because that tells a client more than a failed handshake does.
+/// certificate. Clients then see the clear error "certificate has expired", instead of a handshake
+/// that fails without explanation.
 fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
     let now_s = now_s();
     let stays = |name: &String, held: &HeldCertificate| {

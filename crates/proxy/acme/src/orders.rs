@@ -106,9 +106,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Returns the host names that the CA has failed to reach, and for which a client's TLS handshake
-/// would trigger a new certificate order before the backoff ends. If a client can reach the load
-/// balancer under a name, the CA probably can too.
+/// After a failed certificate order, the next one normally waits for a backoff. But if a client
+/// reaches the load balancer under the host name, the CA probably can too, so the order is retried
+/// early. Returns the host names for which such a retry is possible: the CA could not validate them
+/// last time, and has not refused them too often.
 fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     let waiting = snapshot
         .names
@@ -193,9 +194,11 @@ impl Job {
         self.name
     }
 
-    /// Asks the CA when to renew the certificate. All balancers would ask at the same time, so each
-    /// first tries to store the date for asking again, with a check-and-set in the KV store. Only
-    /// the one that succeeds asks.
+    /// Asks the CA when to renew the certificate.
+    ///
+    /// All load balancers find this question due at the same time, but only one should ask. So each
+    /// first tries to postpone the question's due time in the KV store, with a check-and-set. Only
+    /// the balancer whose write succeeds goes on to ask.
     async fn ask_when_to_renew(
         &self,
         shared: &Shared,

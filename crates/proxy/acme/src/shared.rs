@@ -45,8 +45,8 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn start(config: Config, store: Arc<Store>, cluster: Cluster) -> Shared {
-        // This text completes a warning that `HeldKey` logs. The whole warning reads "a load
-        // balancer cannot order certificates, and keeps those it has".
+        // The `HeldKey` below maintains this load balancer's session and its key in the KV store.
+        // If that keeps failing, it logs the warning "a load balancer cannot {purpose}".
         let purpose = "order certificates, and keeps those it has";
         Shared {
             presence: HeldKey::start(

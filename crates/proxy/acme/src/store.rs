@@ -145,10 +145,10 @@ impl Issuer for Store {
             };
             let is_over = |loading_until: &Option<Instant>| {
                 let has_loading_ended = loading_until.is_none();
-                // If the certificate is missing, `self.certificate` has a side effect: it records
-                // that a client has asked for this host name. That is harmless here, because the
-                // client's TLS handshake would record the same fact anyway, and recording it twice
-                // changes nothing.
+                // If the certificate is missing, `self.certificate` also records that a client has
+                // asked for this host name, which can trigger a retry of a failed certificate
+                // order. Calling it repeatedly here triggers no additional retries, because it only
+                // sets a flag that the client's TLS handshake would set anyway.
                 has_loading_ended || self.certificate(server_name).is_some()
             };
             drop(timeout_at(deadline, changes.wait_for(is_over)).await);

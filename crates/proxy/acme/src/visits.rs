@@ -11,8 +11,10 @@ use tribune_ordering::CollectOrdered as _;
 
 #[derive(Default)]
 pub(crate) struct Visits {
-    /// The host names that the CA has failed to validate. The value is true once a client has
-    /// requested the name in a TLS handshake, which suggests that a retry may succeed.
+    /// The host names for which a certificate order failed because the CA could not reach them. The
+    /// value is true once a client has requested the name in a TLS handshake. That shows that the
+    /// name leads to this load balancer, so the CA can probably reach it too, and the order is
+    /// worth retrying.
     watched: Mutex<HashMap<String, bool>>,
     first_visit: Notify,
 }
@@ -29,9 +31,9 @@ impl Visits {
         }
     }
 
-    /// Sets the host names for which `note` remembers that a client has requested them in a TLS
-    /// handshake. Such a request can trigger a retry of a failed certificate order. All other names
-    /// are forgotten.
+    /// Sets the host names to watch, and forgets all others. These are the names that the CA has
+    /// failed to reach. If a client then connects under one of them, the CA can probably reach it
+    /// too, so its certificate order is retried early.
     pub fn set_watched(&self, names: BTreeSet<&str>) {
         let mut watched = self.watched();
         watched.retain(|name, _| names.contains(name.as_str()));

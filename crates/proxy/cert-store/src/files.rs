@@ -187,7 +187,8 @@ impl LoadedFiles {
         let Listing { pairs, unreadable } = layout::list(directory)
             .map_err(|error| StoreError::Directory(directory.clone(), error))?;
         self.unreadable = unreadable.iter().map(|(path, _)| path.clone()).collect();
-        // Report only the first by path, so that the message is the same after every scan.
+        // If several subdirectories are unreadable, report only the one whose path sorts first, so
+        // that the error message is the same after every scan.
         let first_unreadable = unreadable
             .into_iter()
             .min_by(|(one, _), (other, _)| one.cmp(other));
@@ -235,10 +236,13 @@ impl LoadedFiles {
             if listed.contains_key(path) || is_in_any(path, &self.unreadable) {
                 return true;
             }
-            // The latest scan of the directory did not find a certificate at `path`. If the file is
+            // The latest scan of the directory did not list `path` as a certificate. If the file is
             // missing, it may be in the middle of being replaced, so drop its certificate only if
-            // the file was missing at the previous scan too. If the file exists, the rules for file
-            // names have stopped treating it as a certificate, so drop it at once.
+            // the file was missing at the previous scan too.
+            //
+            // If the file exists, the scan has skipped it on purpose, so drop it at once. For
+            // example, a `cert.pem` is skipped in favour of Certbot's `fullchain.pem` once a
+            // `privkey.pem` appears next to it.
             let was_missing = watched.at_last_check.certificate.is_none();
             let is_gone = was_missing || path.is_file();
             if is_gone && watched.certificate.is_some() {

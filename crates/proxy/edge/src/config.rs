@@ -56,8 +56,9 @@ pub type MeshTls = Arc<
         + Sync,
 >;
 
-/// Returns a message for clients while the balancer cannot call into the mesh at all, and `None`
-/// while it can.
+/// A function that returns an error message while the load balancer lacks its mesh certificate or
+/// the CA roots, and `None` once it has both. Requests to mesh services get the message in a 503
+/// response.
 pub(crate) type MeshRefusal = Arc<dyn Fn() -> Option<&'static str> + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]

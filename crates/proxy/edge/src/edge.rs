@@ -94,10 +94,10 @@ impl Edge {
         state.routing.tls =
             ServerTls::activate(tls, &self.shared.certificates, earlier_tls.as_deref());
         state.publish(&changes, &self.shared);
-        // If the new settings turn off `routes_from_tags`, remove the services whose tags have
-        // defined routes. Do this only now that requests can see the new settings. An operator may
-        // have moved a host from a service tag to the `routes` setting, and that host would
-        // otherwise briefly have no route.
+        // If the new settings turn off `routes_from_tags`, remove all routes that came from service
+        // tags. This must come after publishing the new settings above. An operator may have moved
+        // a host from a service tag to the `routes` setting, and in the opposite order that host
+        // would briefly have no route.
         if !routes_from_tags {
             let services = state.backends.declaring_services();
             drop(state);

@@ -14,7 +14,8 @@ use crate::plan::PlannedSplit;
 /// instances. This enum says which instances are counted.
 #[derive(Clone, Copy)]
 enum Counting {
-    /// Counts only the instances that can take requests, which excludes ejected and drained ones.
+    /// A backend's weight is computed from only those instances that can take requests, which
+    /// excludes ejected and drained ones.
     Working,
     /// Counts all instances, even those that have failed repeatedly or are being drained. This is
     /// the fallback if no backend has a working instance. A backend whose instances have not been
@@ -50,10 +51,10 @@ pub(crate) fn choose(
     preferred: Option<usize>,
 ) -> usize {
     let now = now();
-    // A backend's weight depends on how many instances it has. Count only the working instances at
-    // first. If that gives every backend a weight of zero, count all instances. If that fails too,
-    // use only the configured shares of traffic. The request will then probably fail, but at least
-    // it does not go to a backend whose configured share is zero.
+    // A backend's weight is computed from its configured share of the traffic and its number of
+    // instances. At first, count only the working instances. If all weights are then zero, count
+    // all instances. If they are still zero, use the configured shares alone. The request will then
+    // probably fail, but at least it does not go to a backend whose configured share is zero.
     for counting in [Counting::Working, Counting::Possible, Counting::SharesOnly] {
         let counts: SmallVec<[usize; 8]> = splits
             .iter()
@@ -83,9 +84,10 @@ pub(crate) fn choose(
 /// it counted as empty, the backend whose fetch finished first would get all clients, and sticky
 /// cookies would keep them there.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
-    // The catalog lists no healthy instance for this backend. The backend still remembers its
-    // former instances, in case their agents are only restarting. But nothing checks the health of
-    // those instances while their agents are down, so count none of them as working.
+    // The catalog lists no healthy instance for this backend. The backend keeps its former
+    // instances as a last resort, in case their agents are only restarting. But nothing checks
+    // their health meanwhile. So report zero working instances, which sends the traffic to the
+    // route's other backends if possible.
     if selection.is_away() {
         return 0;
     }

@@ -20,8 +20,9 @@ pub(crate) struct Worker {
 #[derive(Default)]
 struct Signal {
     state: Mutex<State>,
-    /// Notified when the worker thread is asked to process its queue more urgently, and each time
-    /// that it has finished processing it.
+    /// Notified when `state.priority` rises, which wakes the sleeping worker thread. Also notified
+    /// each time that the worker has finished processing its queue, which wakes the threads that
+    /// wait for a flush.
     changed: Condvar,
 }
 

@@ -277,9 +277,10 @@ impl Planned {
             // prepared query, the proxy does not know that name in advance, and learns it from the
             // query's result.
             self.expected.service.send_replace(service.clone());
-            // If an instance disappears from the list, the backend may keep using it for a while,
-            // in case its agent is only restarting. That does not apply to instances on
-            // `departed_nodes`, because those nodes have left the cluster.
+            // `take_over` replaces the backend's list of service instances with `rows`. If `rows`
+            // has no healthy instance, the backend may keep using its former instances for a while,
+            // in case their agents are only restarting. It does not keep those on `departed_nodes`,
+            // because those nodes have left the cluster.
             self.backend
                 .instances
                 .take_over(rows.as_bytes(), &departed_nodes.iter().cloned().collect());

@@ -138,9 +138,9 @@ impl Caller {
                 return lifetime::already_over();
             };
             let handshake = trust.handshake(peer_chain, Role::Server);
-            // A connection must end when our own certificate or the peer's expires. But `handshake`
-            // lacks our own certificate, because it was built from `trust`, which holds only CA
-            // roots. So fill in the certificate that the load balancer presents.
+            // A connection to a mesh service must end when the certificate of either side expires.
+            // `handshake` describes only the service's side so far. So add the certificate that
+            // this load balancer has presented as the client.
             Handshake {
                 own: &caller.own_certificate,
                 ..handshake

@@ -26,9 +26,10 @@ const URGENT_PERIOD_S: u64 = 2;
 /// If at least this percentage of calls fails, the proxy reports its call counts every
 /// `URGENT_PERIOD_S` instead of every `PERIOD_S`.
 const URGENT_ERRORS_PERCENT_MIN: u64 = 1;
-/// For this many seconds after a failed outgoing call, the proxy reports all its calls to that
-/// destination, including the successful ones. The leader needs both numbers to compute a failure
-/// rate. At other times, only the destination's proxy reports the calls.
+/// Calls between services are normally reported to the cluster's leader only by the destination's
+/// proxy. But that proxy does not see calls that fail to reach it. So for this many seconds after a
+/// failed call, the calling proxy reports its calls to that destination too. It includes the
+/// successful ones, so that the leader can compute a failure rate.
 const AFTER_FAILURE_S: u64 = 60;
 
 /// Counts the calls that one listener of the proxy receives from one calling service for one
@@ -41,12 +42,10 @@ pub(crate) struct Counters {
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
-    /// How many of the `errors` the calling service's proxy has counted too, such as responses that
-    /// broke off after their headers were sent. Both proxies report their counts to the cluster's
-    /// leader, which uses this number to avoid counting an error twice.
-    ///
-    /// `late_errors`, `latencies` and `cause` are reset whenever the proxy sends such a report. The
-    /// other fields keep growing.
+    /// How many errors since the last report came too late for an error response, such as a
+    /// response that broke off after its headers were sent. The calling service's proxy sees a
+    /// broken call then, and counts the error too. Both proxies report to the cluster's leader,
+    /// which uses this number to avoid counting an error twice.
     late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
@@ -88,10 +87,12 @@ impl Counters {
         self.errors.fetch_add(1, Relaxed);
     }
 
-    /// Records that the calling service's proxy also counts an error that was just passed to
-    /// `add_error`. This applies to an error that comes too late to be sent as an error response,
-    /// such as a response that breaks off halfway. The leader receives reports from both proxies,
-    /// and would otherwise count the error twice.
+    /// Records that the error that was just passed to `add_error` came too late for an error
+    /// response, as when a response breaks off halfway.
+    ///
+    /// The calling service's proxy sees a broken call then, and reports a failure of its own to the
+    /// cluster's leader. The leader subtracts the number recorded here, so that the call counts as
+    /// one failure rather than two.
     pub fn add_late_error(&self) {
         self.late_errors.fetch_add(1, Relaxed);
     }
@@ -148,9 +149,9 @@ impl Incoming {
             requests: totals.requests - before.requests,
             errors: totals.errors - before.errors,
             denied: totals.denied - before.denied,
-            // Unlike the counts above, this flag covers all calls since the proxy started. It tells
-            // a newly elected leader that `source` is an allowed caller, even if `source` has not
-            // called recently.
+            // Unlike the counts above, this flag covers all calls since the proxy started. The
+            // leader keeps its graph of which services call which only in memory. The flag lets a
+            // new leader rebuild that graph, including callers that have not called recently.
             was_allowed: totals.requests > 0,
         };
         // While calls are failing, the proxy reports its counts to the agent more frequently. If
@@ -297,17 +298,17 @@ impl Outgoing {
         (second < self.quiet_from).then_some(sent)
     }
 
-    /// Returns true once the proxy has stopped using this destination, and has reported all failed
-    /// calls to it.
+    /// Returns true once the proxy has stopped calling this destination, and no failed calls are
+    /// left to report to the cluster's leader.
     pub fn has_ended(&self) -> bool {
         let is_unused = Arc::strong_count(&self.counters) == 1;
         is_unused && self.counters.tally().errors == 0
     }
 }
 
-/// The numbers of calls and errors since the proxy last reported them to its agent. `Pace` uses
-/// them to decide whether to send the next report early. Every kind of failed call counts as an
-/// error here.
+/// The numbers of calls and errors since the proxy last reported them to its agent. If the share of
+/// errors is high, the next report is sent ahead of the regular schedule. Every kind of failed call
+/// counts as an error here.
 #[derive(Clone, Copy)]
 struct Tally {
     calls: u64,

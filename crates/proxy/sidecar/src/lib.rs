@@ -60,8 +60,9 @@ use self::tls::Identity;
 const TICK: Duration = Duration::from_secs(1);
 /// How often a gateway checks its TLS files for changes, as a number of `TICK`s of one second each.
 const FILE_CHECK_TICKS: u64 = 3;
-/// The number of ticks after which the proxy tells its agent again which version of its
-/// configuration it has applied.
+/// How often the proxy repeats its report of which configuration version it has applied, as a
+/// number of `TICK`s of one second each. The repetition makes up for a report that did not reach
+/// the agent.
 const REMINDER_TICKS: u64 = 60;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
@@ -192,8 +193,10 @@ impl Sidecar {
     fn handle_update(&mut self, update: Update) {
         let proxy = &self.options.id;
         match update {
-            // The agent has sent a new configuration. A complete one replaces the current
-            // configuration. A partial one is merged into it, and mainly updates the intentions.
+            // The agent has sent a new configuration, which normally replaces the current one. If
+            // the agent is short of memory, or the proxy's ACL token is revoked, it sends only a
+            // partial one. That is merged into the current configuration, so that new intentions
+            // still take effect.
             Update::Plan(plan) => self.set_plan(self.plan.followed_by(*plan)),
             Update::Certificate(new) => self.set_certificate(new),
             Update::Instances(instances) => self.backends.follow(instances),
@@ -257,7 +260,8 @@ impl Sidecar {
             .recorder
             .as_ref()
             .and_then(|recorder| recorder.tracer.as_ref());
-        // A proxy that stands for exactly one service names its traces after that service.
+        // If this proxy acts on behalf of a single service, as a sidecar does, use that service's
+        // name in its traces.
         if let (Some(tracer), [service]) = (tracer, &*plan.identities) {
             tracer.set_default_name(service);
         }

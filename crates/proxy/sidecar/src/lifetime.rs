@@ -20,8 +20,9 @@ use tribune_base::clock::now_s;
 use tribune_client::tls::chain::{self, Role};
 use tribune_pki::{CertificateInfo, OwnCertificate};
 
-/// The minimum time for which a new connection takes requests, even if a certificate is about to
-/// expire or has just been renewed. This lets it carry the request for which it was opened.
+/// A connection stops taking new requests when this proxy's certificate is renewed, or when either
+/// side's certificate nears its expiry. But a new connection takes requests for at least this long,
+/// so that it can carry the request for which it was opened.
 const USE_TIME_MIN: Duration = Duration::from_millis(500);
 /// The shortest time between two warnings about closed connections. When a certificate expires or a
 /// root is removed, many connections close at once, and would otherwise flood the log.
@@ -45,9 +46,11 @@ pub(crate) struct PeerTrust {
 }
 
 impl Handshake<'_> {
-    /// Computes the connection's lifetime. `wall_ms` is when the handshake ended, in milliseconds
-    /// since 1970. From then on the monotonic clock counts, so setting the wall clock closes no
-    /// connection.
+    /// Computes how long the connection may be used. It must not outlive the TLS certificate of
+    /// either side, because those are what authenticated it.
+    ///
+    /// `wall_ms` is when the handshake ended, in milliseconds since 1970. From then on the
+    /// monotonic clock counts, so setting the wall clock closes no connection.
     pub fn lifetime(self, wall_ms: u64) -> Lifetime {
         let mut own_certificate = self.own.0.subscribe();
         let own_key = own_certificate.borrow_and_update().clone();
@@ -60,10 +63,10 @@ impl Handshake<'_> {
 
         let retirement = async move {
             sleep_until(began + USE_TIME_MIN).await;
-            // When this future completes, the connection stops taking new HTTP requests. That
-            // happens halfway between the TLS handshake and the moment at which the first of the
-            // two peers' certificates expires. It happens earlier if this proxy's certificate is
-            // renewed.
+            // The connection will be closed when either side's certificate expires. Stop taking new
+            // HTTP requests halfway to that moment, so that open requests have time to finish. Stop
+            // earlier if this proxy's certificate is renewed, so that new requests move to a
+            // connection with the new certificate.
             let _ = timeout_at(began + time_left / 2, wait_for_renewal(own_certificate)).await;
         };
         let peer_chain = self.peer_chain.to_vec();
@@ -110,8 +113,11 @@ async fn wait_for_renewal(mut own: watch::Receiver<Option<Arc<CertifiedKey>>>) {
     }
 }
 
-/// Completes when a change of the roots makes the peer's chain invalid, or at once if the chain is
-/// empty. Never completes if `trust` is `None`.
+/// Completes when the trusted CA roots change so that the peer's certificate chain is not valid
+/// anymore. An empty chain can never be valid, so the future then completes at once.
+///
+/// If `trust` is `None`, this connection does not follow changes of the roots, so the future never
+/// completes.
 async fn wait_for_distrust(trust: Option<PeerTrust>, peer_chain: &[CertificateDer<'static>]) {
     let Some(PeerTrust { mut roots, role }) = trust else {
         return pending().await;

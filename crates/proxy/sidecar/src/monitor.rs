@@ -113,12 +113,12 @@ impl Monitor {
         };
         let mut state = self.state();
         let is_below_soft_limit = state.pairs.len() < PAIRS_MAX || state.pairs.contains_key(&key);
-        // The proxy keeps separate counters for at most `PAIRS_MAX` pairs of a calling and a called
-        // service. Beyond that, all new callers are counted together under the name `*`.
+        // The proxy counts calls separately for each pair of a calling and a called service. Once
+        // it has `PAIRS_MAX` pairs, it counts all new callers together under the name `*`.
         //
-        // A caller without a certificate has an empty name, and keeps it. Calls with an empty
-        // caller name are not reported to the agent, and renaming the caller to `*` would change
-        // that.
+        // A caller without a certificate has an empty name, and is not merged into `*`. Its calls
+        // cannot be attributed to any service, and the empty name is what keeps them out of the
+        // reports to the agent.
         if !is_below_soft_limit && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
@@ -279,8 +279,10 @@ impl State {
         }
     }
 
-    /// Collects the counts of outgoing calls that should be reported in this second. They are added
-    /// to `by_service` under the name of the calling service.
+    /// The proxy calls this once per second, to prepare its reports to the agent. For each
+    /// destination whose report is due, it adds the counts of outgoing calls to `by_service`, under
+    /// the name of the calling service. A report is due at regular intervals for a while after a
+    /// call has failed.
     fn collect_sent_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
         for callee in &mut self.callees {
             let Some(calls) = callee.calls.report(self.seconds) else {
@@ -326,7 +328,9 @@ fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
     reports
 }
 
-/// Returns true if a single `Report::Calls` can hold all of `calls`.
+/// Returns true if `calls` can be sent as one `Report::Calls`, the older of the two report formats.
+/// That format has no fields for outgoing calls, errors or latencies, and limits the total length
+/// of the callers' names.
 fn fits_report_of_counts(calls: &CallReport) -> bool {
     let has_only_counts =
         |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;

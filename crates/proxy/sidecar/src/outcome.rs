@@ -105,9 +105,10 @@ impl CallOutcome {
     /// connection before sending a byte. TCP has no error responses, so this is how a proxy signals
     /// a failure.
     ///
-    /// The destination's proxy normally reports the same failure to the cluster's leader. Recording
-    /// the call as an error response keeps it from being counted twice, because the leader expects
-    /// both proxies to report those.
+    /// The call is counted as an error response, not as an unanswered call. The destination's proxy
+    /// normally reports the same failure to the cluster's leader. The leader adds the caller's
+    /// unanswered calls to the destination's errors, but not the caller's error responses, so the
+    /// failure counts only once.
     pub fn reject(&self, counters: &Counters) {
         // `sent_counters` is already `None` if `fail` or `count_error` has counted this call. The
         // same call is therefore never counted as an error twice.

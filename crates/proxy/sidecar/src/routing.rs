@@ -198,9 +198,9 @@ pub(crate) fn choose<'a>(
     let split = route.random_split().ok_or_else(unusable)?;
     let planned = match &*split.targets {
         [only] => only,
-        // Choose the first destination in failover order that has a working instance. A lower
-        // `rank` is better, and all backends with a working instance have the same, lowest rank.
-        // Among equal ranks, `min_by_key` returns the first.
+        // `targets` lists the destinations in failover order. Choose the first one with the lowest
+        // `rank`. The rank is 0 if a destination has a working instance, 1 if it has only doubtful
+        // ones, such as ejected instances, and 2 if it has no healthy instance.
         targets => targets
             .iter()
             .min_by_key(|target| target.backend.rank())

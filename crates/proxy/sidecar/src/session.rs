@@ -168,9 +168,6 @@ impl Connection {
         // If the request comes from another service in the mesh, normalize its headers and path as
         // the `mesh` configuration entry specifies. Depending on that entry, a path with escaped
         // slashes is answered with a redirect.
-        //
-        // Paths are normalized in two other places as well. `authorize` does it if an intention has
-        // HTTP rules, and `clean_outside_request` does it at an ingress gateway.
         if let Some(head) = request.as_deref_mut()
             && let Some(caller) = &self.caller_header
             && let Some(redirect) = virtual_host.normalizer.apply(head, caller)?

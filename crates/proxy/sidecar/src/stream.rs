@@ -30,7 +30,8 @@ const SILENT_INTERVALS_MAX: u32 = 3;
 pub enum ProxyName {
     /// The id of the proxy's registration.
     Registered(String),
-    /// The proxy's service definition as JSON, for a proxy without a registration.
+    /// The proxy is not registered with the agent. Instead, it builds its own service definition
+    /// from its command-line flags, and sends this JSON to the agent when it connects.
     Described(String),
 }
 
@@ -100,7 +101,9 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
     if is_running {
         params.push(("running", "true"));
     }
-    // An unknown proxy and an unknown parameter both cause a 404, and only the text differs.
+    // The agent answers the request below with a 404 in two cases: it does not know this proxy, or
+    // it is too old to know one of the query parameters. Only in the second case does it help to
+    // retry with fewer parameters. The text of the error tells the two apart.
     let is_unknown_proxy = |error: &Error| {
         error
             .to_string()

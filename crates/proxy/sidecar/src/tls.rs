@@ -316,10 +316,11 @@ pub(crate) fn certified_from_pem(chain: &str, key: &Secret<String>) -> Result<Ce
 }
 
 /// Runs a TLS handshake only until the server's certificate has been verified, and then hangs up.
+/// This serves to check that a mesh proxy is up and presents the right certificate.
 ///
-/// This is used to test a proxy, usually without a client certificate. A proxy logs a warning when
-/// a client presents no certificate. But with TLS 1.3, we hang up before the point at which the
-/// client would send its certificate, so the test causes no warning.
+/// The check usually has no client certificate, and a proxy logs a warning about a client that
+/// presents none. In TLS 1.3, the client's turn to present it comes after the server's certificate.
+/// Hanging up before that turn avoids the warning.
 async fn begin_handshake(mut tls: ClientConnection, mut stream: TcpStream) -> io::Result<()> {
     while tls.is_handshaking() {
         let mut bytes = Vec::new();

@@ -157,10 +157,10 @@ impl Handler for TracedSession {
         let mut decision = self.inner.clone().route(Some(head), origin);
         match &mut decision {
             Ok(Decision::Forward(forward)) => {
-                // `forward.exchange` is the object that is notified of the forwarded request's
-                // progress. Wrap it in a `TracedExchange`, which ends the tracing span when it is
-                // dropped. `route` sets this field for every request that it forwards, so no span
-                // is left open.
+                // `record` is this request's tracing span, which must end when the forwarded
+                // request does. `forward.exchange` is the object that is notified of the request's
+                // progress. So wrap it in a `TracedExchange`, which ends the span when it is
+                // dropped. The field is set for every forwarded request.
                 if let Some(inner) = forward.exchange.take() {
                     forward.exchange = Some(Rc::new(TracedExchange {
                         inner,

@@ -85,7 +85,8 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("user list", &["acl token list"]),
     ("user delete", &["acl token delete"]),
     ("snapshot status", &["snapshot inspect"]),
-    // The commands of kubectl.
+    // Commands that a user of kubectl might type, each with the Tribune commands to suggest
+    // instead.
     ("get services", &["catalog services"]),
     ("get instances", &["catalog services", "why service"]),
     ("get nodes", &["catalog nodes"]),
@@ -150,7 +151,8 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("intention update", &["intention create -replace"]),
     ("config update", &["config write"]),
     ("config validate", &["validate"]),
-    // Common guesses at the commands for agents and clusters.
+    // Commands for agents and clusters that users often guess, each with the real commands to
+    // suggest instead.
     ("start", &["agent -dev", "demo"]),
     ("serve", &["agent -dev", "demo"]),
     ("server", &["agent -server", "agent -dev"]),

@@ -37,12 +37,14 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
     })
 }
 
-/// Returns a "Did you mean" hint for a command that has failed, if its arguments look like a
-/// subcommand, as in `keyring list`.
+/// Returns a "Did you mean" hint for the failed command `name`, if the user seems to have meant its
+/// `arguments` as a subcommand. For example, `keyring` has no subcommands, so `keyring list` fails,
+/// and the hint suggests `keyring -list`.
 ///
-/// The search first looks for a match without typos, and also considers other tools' commands, and
-/// Tribune's commands without their leading words. If that finds nothing, it allows typos, but only
-/// against the full names of Tribune's commands. For example, `lb route` then suggests `lb routes`.
+/// The search first looks for a match without typos among all known ways to write a command,
+/// including the commands of tools such as kubectl. If that finds nothing, it allows typos, but
+/// only against the full names of Tribune's commands. For example, `lb route` then suggests `lb
+/// routes`.
 pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<String> {
     let spelled_right = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
     let whole_names = command_phrases().filter(|phrase| phrase.omitted == 0);
@@ -152,8 +154,8 @@ impl Match {
     }
 }
 
-/// How well a phrase matches the typed words. Lower is better, and the fields are compared in
-/// order.
+/// How well a known way to write a command, such as `kv get`, matches the words that the user
+/// typed. Lower is better, and the fields are compared in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     word_count: Reverse<usize>,

@@ -73,13 +73,16 @@ const POOL_AGE_MAX: Duration = Duration::from_millis(100);
 /// mutual, so an agent uses this type both to accept connections and to open them.
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
-    /// On a server: the gossip keys of the WAN pool. They let two datacenters authenticate each
-    /// other even when the keys of their LAN pools differ, for example after one has rotated its
-    /// key.
+    /// On a server: the gossip keys of the WAN pool.
+    ///
+    /// Both ends of a connection to the server port must prove that they know a shared gossip key,
+    /// normally that of the LAN pool. The LAN keys of two datacenters can differ, for example after
+    /// one has rotated its key. Their servers then use a WAN key for the proof instead.
     pub wan_keyring: OnceLock<watch::Receiver<Keyring>>,
-    /// The datacenters whose servers rejected the local gossip key in the handshake, but accepted
-    /// the WAN pool's key. New connections to them try the WAN key first, because both ends log
-    /// every failed handshake.
+    /// The datacenters whose servers accept our WAN gossip key, but not our LAN gossip key, as the
+    /// shared secret that authenticates a connection. New connections to them try the WAN key
+    /// first. Otherwise each connection would begin with a failed handshake, and fill the logs of
+    /// both servers with warnings.
     wan_key_users: Mutex<BTreeSet<String>>,
     tls: watch::Receiver<Arc<PortTls>>,
     /// On a server: returns the newest state, which contains the roots of the built-in CA.
@@ -122,8 +125,9 @@ impl OtherKey {
     }
 }
 
-/// Tracks the gossip members whose version of Tribune is too old to prove, when they connect, that
-/// they know the gossip key.
+/// Tracks the gossip members that run an old version of Tribune. A peer on the server port normally
+/// has to prove that it knows the gossip key. These members cannot do that, so connections with
+/// them are exempt.
 #[derive(Debug)]
 struct Pool {
     members: watch::Receiver<Members>,
@@ -165,7 +169,9 @@ impl Endpoints {
             return true;
         }
         let is_from_this_machine = peer == own_ip || peer == Ipv4Addr::LOCALHOST;
-        // Binding a socket only succeeds for an address of this machine.
+        // A connection from this machine may come from any of the machine's IP addresses. So count
+        // it as a match if one of `addresses` belongs to this machine. To test that, try to bind a
+        // socket to the address, which only succeeds for a local one.
         is_from_this_machine
             && addresses
                 .iter()
@@ -610,11 +616,13 @@ impl PortAccess {
         Err(io::Error::new(ErrorKind::PermissionDenied, OtherKey))
     }
 
-    /// Returns the gossip keys that authenticate a connection of the kind `purpose`: those of the
-    /// WAN pool for `WITH_WAN_KEY`, and otherwise the local ones.
+    /// Returns the gossip keys with which a peer must authenticate a connection of the kind
+    /// `purpose`. These are the WAN pool's keys for `WITH_WAN_KEY`, and the LAN pool's keys for any
+    /// other kind.
     ///
-    /// While the WAN pool accepts plain text, the local keys are used instead. Otherwise anybody
-    /// could connect without a key, even if the local pool has one.
+    /// A keyring that allows unencrypted gossip also accepts a peer without a key. If the WAN
+    /// keyring is like that, the LAN keys are returned instead. This keeps a peer from bypassing
+    /// the LAN key by asking for `WITH_WAN_KEY`.
     fn keys_for(&self, purpose: u8) -> watch::Ref<'_, Keyring> {
         if purpose == WITH_WAN_KEY
             && let Some(wan_keyring) = self.wan_keyring.get()

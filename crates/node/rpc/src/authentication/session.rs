@@ -30,7 +30,9 @@ pub struct Session {
 }
 
 impl Session {
-    /// Creates a session, which checks the connection again whenever the TLS `settings` change.
+    /// Creates a session for an open connection. Whenever the TLS `settings` change, the session
+    /// checks that they still allow the connection, for example that the peer's CA is still
+    /// trusted.
     ///
     /// Pass the same receiver from which the settings for the handshake were read. A new receiver
     /// would miss a change that happened during the handshake.

@@ -85,7 +85,8 @@ const HOUR_MS: u64 = 3_600_000;
 /// advance. This is how long the permit is valid if ACLs are enabled.
 const PERMIT_MS_WITH_ACLS: u64 = HOUR_MS;
 /// A client agent needs a permit from a server to share cached service instances with other agents
-/// during an outage. This is how long the permit is valid if ACLs are disabled.
+/// during an outage. This is how long the permit is valid if ACLs are disabled. It can be much
+/// longer than with ACLs, because the permit does not depend on a token that might be revoked.
 const PERMIT_MS_WITHOUT_ACLS: u64 = 7 * 24 * HOUR_MS;
 
 /// How long `ServerCall::SaveBackup` waits for the backup file to be written. After that it answers
@@ -189,10 +190,10 @@ pub(super) async fn call(
             let permissions = permissions.await?;
             permissions.require(Resource::Service.read("").and_below())?;
             permissions.require(Resource::Node.read("").and_below())?;
-            // The permit records whether ACLs were enforced when it was issued. An agent whose own
-            // token was checked refuses to exchange data with an agent whose token was not.
-            // `Permissions::All` is what every caller gets while ACLs are disabled, so it means
-            // that no token was checked.
+            // This server is about to sign a permit that lets a client agent exchange cached
+            // service instances with other agents. Record in it whether ACLs are enabled, so that
+            // agents can reject permits from the time before ACLs were turned on. While ACLs are
+            // disabled, every caller gets `Permissions::All`.
             let is_checked = permissions != Permissions::All;
             sign_keeper_permit(server, certificate, is_checked).ok_or(ClusterError::NoLeader)
         }
@@ -375,8 +376,9 @@ fn sign_keeper_permit(
     };
     let view = server.view();
     let root = view.connect().active()?;
-    // Do not issue the permit while this server knows no leader. The server's ACL data may then be
-    // outdated, so the token of the requesting agent may already have lost its permissions.
+    // `note` is a permit that lets a client agent fetch any service's instances from other agents.
+    // Do not sign it while this server knows no leader. The server's ACL data may then be outdated,
+    // so the agent's token may already have lost the right to read those instances.
     if !server.contact().known_leader {
         return None;
     }
@@ -387,8 +389,9 @@ fn sign_keeper_permit(
 
 /// Replaces the active root of the built-in CA.
 async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
-    // Read the roots before checking `level`, the newest format that the cluster may write. The
-    // read waits for a leader, and a new cluster sets `level` only once it has a leader.
+    // `roots`, the CA's root certificates, are needed only further down, but read them first,
+    // because the read waits for a leader. The next line checks `level`, the newest log format that
+    // the cluster may write, and a new cluster sets that only once it has a leader.
     let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
     if server.view().system().level >= LEVEL_MESH {
         return mesh::ca::rotate(server)
@@ -468,9 +471,10 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     let caller = caller.clone().of_client_agent();
     let resolve_permissions = || server.permissions(caller.clone(), Consistency::Default);
     let permissions = match (resolve_permissions().await, new_node) {
-        // The agent's own ACL token was denied, probably because it does not exist yet. But the
-        // agent has also sent `shared_token`, a setup token that allows adding nodes. Use that to
-        // create the agent's token, and then look up the permissions again.
+        // The agent of a new machine makes up the secret of its own ACL token, so the servers deny
+        // that token at first. The agent also sends `shared_token`, which the operator gives to all
+        // new machines, and which allows adding nodes. Use `shared_token` to create the agent's
+        // token, and then look up the permissions again.
         (Err(ClusterError::Denied(_)), Some((shared_token, node_id))) => {
             add_node(
                 server,
@@ -627,8 +631,10 @@ async fn add_node(
             Read::of(&Caller::Server),
         )
         .await;
-    // The leader registers every agent that joins the gossip pool, but only the agent itself adds
-    // metadata. So if the node has no metadata and no services, no agent has written to it yet.
+    // Create a token for this node name only if no agent has used the name before. Otherwise a new
+    // machine could take over an existing node. The node is in the catalog either way, because the
+    // leader registers each agent that joins the gossip pool. So treat the node as unused if it has
+    // the requesting agent's id, and nobody has added metadata or services to it yet.
     let is_new = match &*catalog_entry.map_err(|error| error.to_string())? {
         None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
@@ -647,9 +653,9 @@ async fn add_node(
                 return Ok(());
             }
             Outcome::Refused(refusal) => return Err(refusal.to_string().into()),
-            // No token was created, because one with this accessor id already exists. The accessor
-            // id is derived from the node name, so another agent has already claimed that name.
-            // Fall through to the error below.
+            // The ACL token for the new node was not created, because a token with the same
+            // accessor id exists. That id is derived from the node name, so another agent already
+            // has a token for this name. Fall through to the error below.
             _ => {}
         }
     }

@@ -42,8 +42,9 @@ pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 /// The limit is short because the check runs while Tribune takes over from Consul, when neither of
 /// them accepts writes.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
-/// After the cluster switches to serving or to withdrawn (hidden from Consul's agents), how long to
-/// wait for the gossip tags of all servers to show the switch.
+/// During a migration, the servers' gossip tags tell Consul's agents whether to use these servers.
+/// After the operator has switched that on or off, this is how long the response waits for all
+/// servers to update their tags.
 const TAGS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Why an operator's request to change the cluster's mode is refused. During a migration from or to
@@ -96,9 +97,9 @@ pub(super) async fn call(
     answer(server, change, NeedsData::Yes, caller).await
 }
 
-/// Changes the cluster's mode as the operator's `-force` flag demands. Unlike `call`, this lets an
-/// empty cluster start to accept writes before any data was migrated from Consul or restored from a
-/// snapshot.
+/// Carries out an operator's request, made with `-force`, to change whether the cluster accepts
+/// writes. Normally, an empty cluster may not start to accept writes until data has been migrated
+/// from Consul or restored from a snapshot. This function skips that check.
 pub(super) async fn force(
     server: &Server,
     change: ModeChange,
@@ -437,10 +438,10 @@ fn census(server: &Server) -> PoolCensus {
 /// Lists Tribune's servers for the response of `operator/mode`. `raft_members` contains the names
 /// of the servers that take part in Raft.
 ///
-/// If `tribune migrate` finds a server in this list that is not a Raft member, it concludes that a
-/// second Tribune cluster exists. A failed server that was removed from our own cluster would
-/// mislead it. So a failed server is listed only if it is a Raft member, or may really belong to
-/// another cluster.
+/// `tribune migrate` takes a listed server that is not a Raft member as a sign of a second Tribune
+/// cluster in the gossip pool. A failed server that was removed from our own cluster would cause a
+/// false alarm. So a failed server outside Raft is listed only if its gossip tags suggest that it
+/// may belong to another cluster.
 fn reported_servers(members: &Members, own_name: &str, raft_members: &[&str]) -> Vec<ModeServer> {
     let mut reported = servers(members);
     reported.retain(|server| {

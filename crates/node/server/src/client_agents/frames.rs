@@ -94,9 +94,10 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
     /// Writes the queued frames until the connection fails.
     pub async fn write(&self, mut outgoing: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
         loop {
-            // Wait for one of two kinds of work. Either a frame is queued, or another task has
-            // tried to write a frame directly to the stream and could write only part of it. This
-            // task must then write the remainder.
+            // Other tasks normally queue their frames for this task. As a shortcut while the queue
+            // is empty, they may write a frame to the stream themselves, but the stream may take
+            // only part of it. So wait until either a frame is queued, or the remainder of such a
+            // frame must be written.
             let (first_frame, mut dequeued) = tokio::select! {
                 Some(queued) = outgoing.recv() => (queued, 1),
                 () = self.has_remainder.notified() => (Vec::new(), 0),

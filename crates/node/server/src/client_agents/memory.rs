@@ -64,7 +64,9 @@ impl AgentsMemory {
             return frame::read_content(reader, length).await;
         }
         let mut content = Vec::new();
-        // The permits are held until the whole frame has arrived.
+        // Each chunk of the frame takes semaphore permits from the memory budget for partly
+        // received requests. Keep all permits until the frame is complete, because the chunks stay
+        // in memory until then.
         let mut permits = Vec::new();
         while content.len() < length {
             let step_bytes = ARRIVAL_STEP_BYTES.min(length - content.len());

@@ -72,10 +72,10 @@ async fn follow(
     let service_to_seal = if wants_seals { single_service } else { None };
     let sends_seals = service_to_seal.is_some();
     if !sends_seals {
-        // In this subscription, the server only has to forward changes to the client agent, and has
-        // nothing to sign after each batch. So let the changes be written straight to the
-        // connection, which saves waking this task. `reader.next` then yields only the batches that
-        // could not be sent at once.
+        // A client agent can ask for a signed list of a service's instances after each batch of
+        // changes, which this task then has to produce. This subscription needs no such lists. So
+        // let the changes be written straight to the connection, which saves waking this task.
+        // `reader.next` then yields only the batches that could not be sent at once.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
@@ -147,9 +147,9 @@ fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Optio
     let role = server.shared.role();
     let view = server.shared.view();
     let permissions = known_permissions(server, caller)?;
-    // This function signs a list of the service's instances, together with the time at which that
-    // list was up to date. A server knows that time only if it has a leader and has caught up with
-    // the leader.
+    // This function signs a list of a service's instances, which client agents pass on to each
+    // other during an outage. The list includes the time at which it was up to date. A server knows
+    // that time only if it has a leader and has caught up with the leader.
     let is_current = contact.known_leader && role.caught_up && !role.is_stuck();
     if !is_current || !permissions.reads_catalog() {
         return None;

@@ -128,8 +128,8 @@ pub async fn test_all(server: &LocalServer<'_>, other: &str, caller: &Caller) ->
     .concat()
 }
 
-/// Returns a failed test result if several clusters in the WAN pool use the datacenter name
-/// `direction.to`.
+/// Checks that only one cluster in the WAN pool uses the datacenter name `direction.to`. Returns
+/// one failed result for each conflict over that name, and nothing if there is none.
 fn test_names(server: &LocalServer<'_>, direction: Direction<'_>) -> Vec<LinkTest> {
     let conflicts = server
         .wan
@@ -303,8 +303,7 @@ fn own_node_name(server: &LocalServer<'_>) -> String {
 /// Asks the server at `address`, which is in the datacenter `direction.from`, to test its
 /// connections to the datacenter `direction.to`. Returns that server's results.
 ///
-/// `home` is the name of our own datacenter. If the asked server is in a different one, our
-/// greeting must say so.
+/// `home` is the name of our own datacenter, which may or may not be `direction.from`.
 async fn ask_server(
     access: &PortAccess,
     direction: Direction<'_>,
@@ -317,8 +316,9 @@ async fn ask_server(
         node: format!("a server of {home}"),
         datacenter: direction.from.to_owned(),
     };
-    // If the server that we are asking is in another datacenter, add `Hop::FromServer` to the
-    // greeting. That tells it that the connection comes from a server outside its own datacenter.
+    // A server treats connections from other datacenters differently from those of its own agents,
+    // for example in its connection limits. So if we are connecting to a server outside our own
+    // datacenter (`home`), announce that with `Hop::FromServer`.
     let hop = (direction.from != home).then_some(Hop::FromServer);
     if let Some(refusal) = greet(&mut stream, &greeting, hop).await? {
         return Err(io::Error::other(refusal));

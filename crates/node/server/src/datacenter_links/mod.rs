@@ -88,17 +88,18 @@ pub(super) async fn remove(server: &LocalServer<'_>, name: &str) -> Result<(), R
     if name == server.datacenter {
         return Err(RemovalError::Own);
     }
-    // Only a primary that owns this datacenter's tokens is protected. Without ACLs, a dead primary
-    // can be removed, and another datacenter can still be promoted afterwards.
+    // Refuse to remove the primary datacenter, because this datacenter gets its ACL tokens from
+    // there. The operator must make another datacenter the primary first. With ACLs disabled,
+    // `server.primary` is `None`, so the removal is allowed.
     if server.primary.as_deref() == Some(name) {
         return Err(RemovalError::Primary);
     }
     let (pool, _) = server.wan.ok_or(RemovalError::Unknown)?;
     let members = pool.members_in(name);
-    // A dead datacenter can leave two traces: its servers in the WAN gossip pool, and a record for
-    // which the mesh CA keeps old roots. Report the datacenter as unknown only if it has left
-    // neither. After this function succeeds, the caller deletes the CA's record with
-    // `ledger::forget`.
+    // A dead datacenter can leave two traces. Its servers may still be in the WAN gossip pool. It
+    // may also be on the mesh CA's list of datacenters, which keeps the CA from retiring old roots
+    // that the datacenter might need. Report the datacenter as unknown only if it has left neither
+    // trace. After this function succeeds, the caller removes it from the CA's list.
     let ca_ledger = server.view.connect().ledger();
     let is_known_to_mesh_ca = ca_ledger.datacenters.contains_key(name);
     if members.is_empty() && !is_known_to_mesh_ca {

@@ -116,8 +116,9 @@ fn check_may_promote(permissions: &Permissions) -> Result<(), Denial> {
     permissions.require(Resource::Acl.write(""))
 }
 
-/// Collects the fingerprints of the other datacenters' replication tokens, so that a restore can
-/// keep those tokens.
+/// Asks each other datacenter for a hash of the ACL token with which it replicates from this one.
+/// Restoring a backup replaces the ACL tokens, and would break replication if the backup lacked
+/// those tokens. The hashes tell the restore which tokens to keep.
 pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
     let ask = |name: String| async move {
         let call = ServerCall::Copies(Box::new(CopyCall::TokenFingerprint));
@@ -142,17 +143,18 @@ async fn promote(
     permissions: &Permissions,
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
-    // Before this datacenter can become the primary, it must know which writes it has made and
-    // which it has replicated from other datacenters. It only starts to record that once all of its
-    // servers run a version that supports it.
+    // To become the primary, this datacenter must be able to tell whether it has missed any writes.
+    // That takes a record of the writes that it has made and replicated. The record is kept only
+    // once all of this datacenter's servers run a version of Tribune that supports it.
     if !server.view().copies().has_begun() {
         let name = &server.profile.datacenter;
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
 
-    // `check` below refuses to make this datacenter the primary while replication is still
-    // comparing the local rows with those of the current primary. So if the current primary is
-    // reachable, give that comparison a moment to finish.
+    // When replication starts or restarts, this datacenter compares all its ACLs and configuration
+    // entries with the primary's. Until that is done, we cannot tell whether both have the same
+    // data, so `check` below refuses to make this datacenter the primary. If the primary is
+    // reachable, give the comparison a moment to finish.
     let peers = reconcile::survey(server).await;
     wait_briefly_while(|| {
         let current = CurrentContext::of(server);
@@ -177,10 +179,10 @@ async fn promote(
         return Ok(report);
     };
     let old_primary = &report.previous;
-    // If the old primary is reachable, ask it to step down. Unless the operator has forced the
-    // change, the function then returns, either with success or with the old primary's error. With
-    // force, it carries on and makes this datacenter the primary, whatever the old primary
-    // answered.
+    // If the old primary is reachable, ask it to step down. In a normal promotion, this function
+    // then returns, and a background task finishes making this datacenter the primary. If the old
+    // primary refuses, the promotion fails. A forced promotion instead carries on below, whatever
+    // the old primary has answered.
     if promotion::is_planned(current.context(), &peers) {
         match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) if !options.is_forced => {
@@ -243,7 +245,9 @@ async fn check(
         .obstacles
         .extend(mesh::promotion::obstacles(server, caller, is_planned).await);
 
-    // Compare this datacenter's rows with those of every peer that may have newer ones.
+    // If the old primary is unreachable, other datacenters may have replicated changes from it that
+    // this datacenter has missed. Fetch those changes, so that the operator learns about them
+    // before making this datacenter the primary.
     let peers_to_compare = promotion::peers_with_newer_rows(current.context(), peers);
     let mut fetches = Vec::new();
     for name in &peers_to_compare {
@@ -323,8 +327,10 @@ async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Makes one attempt to store `claim`. Returns true if it is stored now, whether by this attempt or
-/// by a concurrent call.
+/// Makes one attempt to write `claim`, the record that names the new primary datacenter, to this
+/// datacenter's Raft log. Returns true if the record is stored, even if a concurrent call stored
+/// it. Returns false if a concurrent change to the replication setup made the write ineffective, so
+/// that it must be tried again.
 async fn try_follow_claim(server: &Server, claim: &Claim) -> Result<bool, CallError> {
     let current = CurrentContext::of(server);
     if current.context().claim() == Some(claim) {
@@ -343,8 +349,12 @@ async fn store_ownership(server: &Server, command: Command) -> Result<bool, Call
         .map_err(|error| error.to_string().into())
 }
 
-/// Repeats `attempt` until it returns true, at most `ATTEMPTS_MAX` times. Each attempt must build
-/// its command again from the current state.
+/// Calls `attempt` until it returns true, at most `ATTEMPTS_MAX` times.
+///
+/// `attempt` proposes a Raft command that records which datacenter is the primary. It returns false
+/// if the state machine ignored the command, because the replication setup changed after the
+/// command was built. The same command would be ignored again, so `attempt` must build a new one
+/// from the current state each time.
 async fn retry_until_stored<F>(mut attempt: impl FnMut() -> F) -> Result<(), CallError>
 where
     F: Future<Output = Result<bool, CallError>>,

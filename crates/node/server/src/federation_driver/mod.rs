@@ -46,8 +46,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// a forwarded write has been replicated back. This is how often a waiting request checks this
 /// server's state.
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a write waits while the role of primary passes from one datacenter to another. A client
-/// agent waits slightly longer for the write.
+/// How long a server keeps retrying a write while the role of primary passes from one datacenter to
+/// another. This must stay shorter than the time for which a client agent waits for the server's
+/// answer, or the agent would give up first.
 pub(super) const MOVE_WAIT_MAX: Duration = Duration::from_secs(6);
 /// The time limit for short waits on another datacenter. For example, a secondary waits this long
 /// to look up an unknown ACL token in the primary, or for a forwarded write to be replicated back.
@@ -213,13 +214,14 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
                     follow::changes(server, context.primary(), query, &token, no_wait).await?;
                 answer.is_some_and(|answer| !answer.has_news)
             }
-            // The first replication of the ACL data has not finished yet. Report it as up to date
-            // anyway, because the mesh, which calls this function, can start without the tokens.
+            // The caller wants to know whether this datacenter may start its service mesh. That
+            // requires the primary's intentions, but not its ACL tokens. So do not hold the mesh up
+            // just because the first replication of the ACL data has not finished.
             None if scope == CopyScope::Access => true,
-            // This datacenter has not recorded how far it has replicated this data, so it cannot
-            // ask the primary whether there are newer changes. Use the status of the local
-            // replication task instead. That task clears `behind_since` when it has caught up with
-            // the primary.
+            // Replication has not stored a position in the primary's log for the configuration
+            // entries, so we cannot ask the primary whether it has newer changes. Use the status of
+            // the local replication task instead. That task clears `behind_since` when it has
+            // caught up with the primary.
             None => state(server)
                 .status(&scope)
                 .is_some_and(|status| status.behind_since.is_none()),
@@ -232,8 +234,11 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
 }
 
 /// Proposes the commands in this datacenter, in order. Returns false if the precondition of a
-/// command no longer holds. `source` is the datacenter that the rows come from, or empty if there
-/// is none.
+/// command no longer holds.
+///
+/// If the commands store data that was replicated from another datacenter, `source` names that
+/// datacenter, and is recorded as the reason for the writes. For any other commands, `source` is
+/// empty.
 fn store<'a>(
     server: &'a Server,
     source: &'a str,

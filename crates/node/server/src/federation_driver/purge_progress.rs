@@ -61,9 +61,10 @@ async fn why_unreached(
 ) -> Result<Option<String>, ClusterError> {
     let remote = link(server, name).await?;
     let view = server.view();
-    // To ask another datacenter whether it has replicated a certain write, this datacenter must
-    // keep a record of the writes that it has made. It starts that record once all its servers run
-    // a version of Tribune that supports it.
+    // The code below asks another datacenter whether it has replicated one of our writes. To
+    // identify that write, this datacenter must keep a record of its writes, which is part of the
+    // replication tables (`copies`). The record is kept only once all of our servers run a version
+    // of Tribune that supports it.
     let tracks_writes = view.copies().has_begun();
     if tracks_writes {
         let source = server.profile.datacenter.clone();
@@ -136,24 +137,26 @@ fn is_any_copy_behind(
 ) -> bool {
     let current = CurrentContext::of(server);
     let copies = current.view.copies();
-    // `sources` lists each set of replicated rows, with the datacenter that it is fetched from.
+    // Go through everything that this datacenter replicates. `scope` says what is replicated, such
+    // as the keys under one prefix, and `direct_source` is the datacenter from which it is fetched.
     for (scope, direct_source) in current.context().sources() {
         let Some(CopyScope::Keys(common_prefix)) = scope.shared_with(wanted) else {
             continue;
         };
         let is_behind = if direct_source == source {
-            // We replicate the keys under `common_prefix` directly from the datacenter `source`, so
-            // our record of received writes shows whether `write` has arrived. That record is kept
-            // per key prefix, and the first argument of `knows` selects the prefix to look at.
+            // We replicate these keys straight from the datacenter that made `write`. For each
+            // replicated key prefix, we record which of that datacenter's writes have arrived. So
+            // look `write` up in the record for the affected keys, which are those under
+            // `common_prefix`.
             !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
-            // We want to know whether `write`, made in the datacenter `source`, has arrived here.
-            // But we replicate the keys under `common_prefix` from a third datacenter, so we cannot
-            // check for that particular write, and have to estimate.
+            // This function must tell whether `write`, made in the datacenter `source`, has arrived
+            // here. But we replicate the affected keys from a third datacenter, so we cannot check
+            // for that particular write, and have to estimate.
             //
-            // If our replication is working, assume that it has delivered the write. If it is
-            // failing or has not started, count the write as missing, provided that the third
-            // datacenter gets these keys from `source` at all.
+            // If the third datacenter does not get these keys from `source`, the write does not
+            // concern us. If it does, assume that the write has arrived, unless our replication is
+            // failing or has not started.
             let stream = copies.streams().get(&scope);
             // Check whether writes from the datacenter `source` reach us indirectly. `upstream`
             // lists the datacenters that the keys pass through before they get to the datacenter

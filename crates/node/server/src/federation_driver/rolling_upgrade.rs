@@ -31,9 +31,9 @@ pub(super) async fn change(
     index: Index,
 ) -> Result<(), ClusterError> {
     let query = match scope {
-        // `own_rules` returns the ACL rules of the caller's token, but only its index matters here.
-        // That index is shared by all ACL data, so the blocking query returns when any token, role
-        // or policy changes.
+        // We want to wait until any ACL token, role or policy changes. All ACL data shares one
+        // index, so a blocking query for any of it will do. Use `own_rules`, which reads the rules
+        // of the caller's own token, and ignore its result.
         CopyScope::Access | CopyScope::Policies => query::own_rules().query,
         CopyScope::Entries => query::entries(EntryQuery::Copies).query,
         CopyScope::Keys(prefix) => query::kv_list(prefix.clone()).query,
@@ -59,8 +59,9 @@ pub(super) async fn rows(
     token: &Caller,
 ) -> Result<EarlierRows, CopyError> {
     match scope {
-        // Read the ACL tokens even if token replication is turned off. The crate
-        // `tribune_federation` later drops the tokens that this datacenter should not store.
+        // One function reads all ACL data for both scopes, although `Policies` does not include
+        // tokens. The crate `tribune_federation` later drops the tokens that this datacenter should
+        // not store.
         CopyScope::Access | CopyScope::Policies => {
             read_acl_rows(source, token).await.map_err(source_error)
         }
@@ -113,8 +114,9 @@ async fn read_config_entries(
     let rows = source
         .read(query::entries(EntryQuery::Copies), Read::of(token))
         .await?;
-    // We must be able to notice if the cluster that we replicate from is replaced by a new one. A
-    // new cluster generates new CA roots, so read the roots and record their ids in `origins`.
+    // If the cluster that we replicate from is replaced by an unrelated one, its data must not
+    // overwrite ours. A new cluster generates new CA roots, so the ids of the roots serve to
+    // identify the cluster. Read them, and return them in `origins`.
     let trust = source.read(query::trust(), Read::of(token)).await?;
     Ok(EarlierRows {
         rows: rows.iter().cloned().map(CopiedRow::Entry).collect(),
@@ -133,20 +135,21 @@ async fn read_keys(
         .read(query::kv_list(prefix.clone()), Read::of(token))
         .await;
     let rows = rows.map_err(source_error)?;
-    // `kv_list` silently omits keys that the token may not read, whereas `keys_origin` fails unless
-    // the token may read the whole prefix. Running both ensures that an incomplete list is never
-    // replicated.
+    // Ask the other datacenter for the id of its cluster, so that we notice if that cluster is
+    // replaced. This query also fails unless our token may read the whole prefix. That matters
+    // because the query for `rows` above silently omits the keys that the token may not read.
     let origin = source
         .read(query::keys_origin(prefix.clone()), Read::of(token))
         .await;
-    // `rows` holds the keys that were read from the other datacenter, and `origin` identifies its
-    // cluster. They come from two separate queries, and the cluster may have been rebuilt or
-    // restored between the two. Both answers include the first key under the prefix, so `of`
-    // compares that key and its `CreateIndex`. If they differ, `of` leaves `origin.cluster` empty.
+    // `rows` holds the keys that were read from another datacenter, and `origin` holds the id of
+    // the cluster there. They come from two separate queries, and the cluster may have been rebuilt
+    // or restored in between. To detect that, `of` checks that both answers show the same first key
+    // and `CreateIndex`. If not, it clears `origin.cluster`, and this function fails below.
     let origin = origin.map_err(source_error)?.of(&rows);
-    // An incomplete list of keys must never be replicated. The query `keys_origin` has just shown
-    // that the token may read the whole prefix, but the token may have gained that permission only
-    // after `rows` was read. So also check that ACLs have filtered nothing out of `rows`.
+    // Fail if ACLs have filtered any keys out of `rows`. Replication would take the missing keys
+    // for deleted, and delete them here too. The second query above has checked that our token may
+    // read the whole prefix, but the token may have gained that permission only after `rows` was
+    // read.
     if rows.shared().answer().is_filtered {
         return Err(CopyError::Denied(
             "it cannot read all keys of the prefix".to_owned(),
@@ -160,7 +163,8 @@ async fn read_keys(
     Ok(EarlierRows {
         rows: rows.iter().cloned().map(CopiedRow::Key).collect(),
         origins: vec![origin.cluster],
-        // `start_index` is the index of the last restore or recovery, or 1 if there was none.
+        // `start_index` is the index at which the other datacenter's cluster was last restored from
+        // a backup, or recovered after losing its quorum. It is 1 if neither has happened.
         is_restored: origin.start_index > 1,
         index: rows.shared().answer().index,
     })

@@ -87,10 +87,8 @@ fn condition(
 }
 
 /// Returns a status message about the rows in `scope` that differ between this datacenter and the
-/// one that it replicates from. The message names the rows only if the caller may read them.
-///
-/// It covers the conflicts that an operator must resolve. It also covers the tokens that were
-/// revoked here, but that the primary datacenter has not deleted yet.
+/// one that it replicates from, or `None` if there are none. The message names the rows only if the
+/// caller may read them.
 fn differences_summary(
     current: &CurrentContext,
     scope: &CopyScope,
@@ -146,9 +144,10 @@ pub fn report(
                 if !overlaps {
                     continue;
                 }
-                // The caller must be allowed to read the keys that are under both `prefix` and
-                // `wanted_prefix`. One of the two starts with the other, so `max` returns the
-                // longer one.
+                // This datacenter replicates the keys under `prefix`, and the caller has asked for
+                // the replication status of the keys under `wanted_prefix`. Show the status only if
+                // the caller may read the keys where the two overlap. Those are the keys under the
+                // longer prefix, which `max` returns, because one prefix starts with the other.
                 let permission = Resource::Key.read(prefix.as_str().max(wanted_prefix));
                 let may_read = is_operator
                     || permissions.is_some_and(|permissions| permissions.allows(permission));
@@ -223,9 +222,9 @@ pub(crate) fn is_primary_disputed(server: &Server) -> bool {
     is_disputed(server, &CurrentContext::of(server)) == Some(true)
 }
 
-/// Reports the other servers of this datacenter whose replication token does not work. Only the
-/// leader fetches rows from other datacenters, so replication falls behind while one of those
-/// servers leads.
+/// Returns a message for the replication status if other servers of this datacenter have a
+/// replication token that does not work. Only the leader fetches data from other datacenters, so
+/// replication would stop if one of those servers became the leader.
 fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
     let names = reconcile::servers_with_bad_token(server);
     if names.is_empty() {
@@ -254,9 +253,10 @@ fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if !current.settings.has_mesh {
         return false;
     }
-    // The role of primary has moved if this datacenter has gained or lost it, or if another one was
-    // promoted to it, which `claim` records. Name the primary in that case, and also if the
-    // datacenters disagree about it.
+    // Without ACLs, an operator needs to see the primary datacenter in the status report only if
+    // the role has moved, or if the datacenters disagree about who has it. The role has moved if
+    // this datacenter was the primary earlier, or if a promotion of any datacenter is on record
+    // (`claim`).
     let has_moved = current.context().was_primary() || current.context().claim().is_some();
     has_moved || is_disputed(server, current) == Some(true)
 }

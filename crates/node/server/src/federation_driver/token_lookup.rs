@@ -49,8 +49,8 @@ pub async fn prepare(
     // A read of an ACL token that is missing in this datacenter may be forwarded to the primary
     // datacenter below. Two kinds of reads must not be:
     //
-    // - A read that is marked `Source::Agent`. A server sets that mark when it forwards a read, so
-    //   forwarding the read again could send it in a loop.
+    // - A read with `Source::Agent`. That value marks internal reads, as opposed to those of API
+    //   clients. A forwarded read gets it too, so that it cannot be forwarded in a loop.
     // - A read that this server makes on its own behalf (`Caller::Server`). It has no token, so the
     //   primary would treat it as anonymous.
     let may_forward = read.source != Source::Agent && *caller != Caller::Server;
@@ -130,10 +130,10 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             let current = CurrentContext::of(server);
             let step = match &answer {
                 Some(answer) => token_lookup::step(current.context(), answer),
-                // Some servers run an older version of Tribune, so the token was fetched with a
-                // plain ACL query. `earlier_step` decides whether it can be stored yet. The token's
-                // policies and roles must be replicated first, because a missing one might deny
-                // something.
+                // Some servers run an older version of Tribune, so the token was fetched from the
+                // primary with a plain ACL query. `earlier_step` lets this datacenter store the
+                // token only once its policies and roles have been replicated. Without one of its
+                // deny rules, the token could allow too much.
                 None => token_lookup::earlier_step(current.context(), legacy_token.as_ref()?),
             };
             match step {

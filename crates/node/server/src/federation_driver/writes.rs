@@ -92,10 +92,11 @@ pub async fn write(
             // Return the refusal, which names the primary. The secondary then sends the write there
             // itself.
             WriteSender::Secondary => return Ok(outcome),
-            // The datacenter that received the write has refused it, because it is not the primary.
-            // Most commands can simply be retried. But a command that changes configuration entries
-            // was computed from the entries that existed at the time, and those may have changed
-            // since. So return the refusal, which makes the caller compute the command again.
+            // The write was refused by a datacenter that is not the primary, probably because the
+            // role is just moving. Most commands can simply be routed again after a pause. But a
+            // command that changes configuration entries was computed from the entries that existed
+            // at the time, and those may have changed since. So return the refusal, which makes the
+            // caller compute the command again.
             _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
             // Turn the `NotOwner` refusal into a plain error message in two cases. Either the time
@@ -124,9 +125,9 @@ fn deleted_auth_method<'a>(command: &'a Command, outcome: &Outcome) -> Option<&'
 /// Decides whether a write must be applied in this datacenter, in the primary or in both, and makes
 /// one attempt to apply it.
 ///
-/// `command` is mutable for one case. If a server of a secondary datacenter creates an ACL token
-/// itself, as for a login, this function marks the token as local. The mark stays in `command` for
-/// any retry.
+/// `command` is mutable because this function may mark a new ACL token in it as local. That happens
+/// when a server of a secondary datacenter creates a token itself, as for a login, since such a
+/// token is stored only in this datacenter.
 async fn attempt(
     server: &Server,
     command: &mut Command,
@@ -169,12 +170,14 @@ async fn attempt(
         _ if sender != WriteSender::Client => Ok(Outcome::Refused(Refusal::NotOwner(primary))),
         Route::Primary => pass_on(server, primary, command, write, origin).await,
         // The write deletes a row that exists here, but that the primary datacenter never had.
-        // Replication would not remove the row here, so delete it locally first.
+        // Deleting it only in the primary would not remove it here. So delete it locally, and then
+        // tell the primary as well.
         Route::PrimaryAndHere => {
             let outcome = write_here().await?;
-            // Other secondary datacenters may have the same row. Send the deletion to the primary
-            // too, so that it reaches them by replication. Ignore an error or a timeout, because
-            // the client gets the result of the local deletion.
+            // The client's write has just deleted a row that existed in this datacenter but not in
+            // the primary. Other secondary datacenters may have that row too. So send the deletion
+            // to the primary, from where replication carries it to them. Ignore an error or a
+            // timeout, because the client gets the result of the local deletion.
             let _ = timeout(
                 COPY_WAIT_MAX,
                 pass_on(server, primary, command, write, origin),

@@ -334,11 +334,10 @@ pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshErro
     if !can_inherit {
         return Ok(view);
     }
-    // `mesh_ca().primary` holds the CA roots that this datacenter copied from the primary while it
-    // was a secondary. If that field is still set, this datacenter has only just become the
-    // primary. A primary signs certificates with a root of its own. So `inherit` below takes over
-    // the old primary's settings and roots, and creates a new root unless this datacenter already
-    // has one that the mesh trusts.
+    // A secondary datacenter stores the primary's CA roots in `mesh_ca().primary`. This datacenter
+    // is the primary, so if that field is still set, it has only just been promoted. `inherit`
+    // below then takes over the old primary's CA settings and roots, and makes sure that this
+    // datacenter has a root of its own to sign with.
     let Some(trust) = &view.mesh_ca().primary else {
         return Ok(view);
     };

@@ -27,8 +27,8 @@ const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 ///
 /// A failure is only logged, because signing must work even while the cluster cannot write, as
 /// during a migration or with full disks. This is safe, because removing a root takes a write too.
-/// When writes work again, the leader extends the root's time to cover the certificates that were
-/// signed without a record.
+/// Once writes work again, the leader records that the signing root must stay trusted for two more
+/// certificate lifetimes. That covers whatever was signed in the meantime.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
     let Some(command) = holds::before_signing(ca::context(server, view), kind) else {
         return;
@@ -44,12 +44,11 @@ pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind
     );
 }
 
-/// Asks each datacenter in `names` for a report on the CA roots. The report says which roots that
-/// datacenter trusts, and which roots are still needed to verify the certificates that it has
-/// issued. Returns the reports.
+/// Asks each datacenter in `names` which CA roots it trusts, and which roots its certificates still
+/// depend on. Returns the answers.
 ///
-/// In the primary datacenter, this also records which datacenters have received the current signing
-/// root.
+/// The primary datacenter also stores which datacenters have received its active root. A datacenter
+/// without that root may be unable to verify the certificates that are signed under it.
 pub(super) async fn survey(
     server: &dyn MeshHost,
     names: Vec<String>,

@@ -57,8 +57,8 @@ pub(super) trait MeshHost: Cluster {
     /// Waits briefly until all servers support the mesh. Returns false if one still runs an earlier
     /// version.
     fn await_upgrade(&self) -> BoxFuture<'_, bool>;
-    /// Returns a snapshot of this server's settings, state and role. Call `CurrentContext::context`
-    /// on the snapshot to borrow the data as a `ServerContext`.
+    /// Returns a snapshot of this server's settings, state and role. The snapshot tells, for
+    /// example, which datacenter is the primary.
     fn context(&self) -> CurrentContext;
     /// The names of this datacenter and of all others that this server knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
@@ -267,9 +267,9 @@ fn require_secondary(permissions: &tribune_state::Permissions) -> Result<(), Den
 /// the primary.
 ///
 /// Another datacenter may have become the primary meanwhile. The state machine normally notices
-/// that and refuses the write. But if our entries already match the write, it may never reach the
-/// state machine, and would seem to succeed although the new primary's entries may differ. So if
-/// nothing was changed and we are not the primary, this function fails with `NotPrimary`. The
+/// that, and refuses the write. But a write that would not change our entries may not be proposed
+/// to Raft at all. It would then seem to succeed, although the new primary's entries may differ. So
+/// if nothing was changed and we are not the primary, this function fails with `NotPrimary`. The
 /// caller then sends the write to the new primary.
 async fn store_as_primary(
     server: &dyn MeshHost,
@@ -285,8 +285,10 @@ async fn store_as_primary(
 }
 
 /// Validates a write against the current configuration entries, and proposes it. Starts again if a
-/// concurrent write has changed the entries between those two steps. Returns `NotNow` if the
-/// write's `cas` index does not match. `Written` lists the changed entries, and may be empty.
+/// concurrent write has changed the entries between those two steps.
+///
+/// On success, returns `MeshOutcome::Written` with the entries that have changed, which may be
+/// none. A failed check-and-set is reported as `MeshOutcome::NotNow`.
 fn store<'a>(
     server: &'a dyn MeshHost,
     permissions: &'a tribune_state::Permissions,
@@ -364,10 +366,10 @@ async fn check(
     };
     let domain = &server.mesh().settings.domain;
     let datacenters = server.datacenter_names();
-    // Refuse the write if it gives an ingress gateway a host name that belongs to the cluster's
-    // servers. `check_hosts` accepts host names that the gateway already has, so it needs the
-    // existing configuration entries. They are read from the state again, because the variable
-    // `entries` was moved into the closure above.
+    // Refuse the write if it gives an ingress gateway a host name of the cluster's servers. The
+    // name would end up in the gateway's certificate, and let the gateway impersonate a server.
+    // `check_hosts` looks only at the names that the write adds, so it needs the existing
+    // configuration entries.
     for row in command.iter().flat_map(|command| &command.put) {
         gateway::check_hosts(server.state().entries(), row, domain, &datacenters)
             .map_err(|error| error.to_string())?;

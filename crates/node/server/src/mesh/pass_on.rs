@@ -25,9 +25,9 @@ const UNMATCHABLE_INDEX: u64 = u64::MAX;
 /// Forwards a write of configuration entries from this secondary datacenter to the primary.
 ///
 /// Normally the primary applies the write, and replication then copies the change to this
-/// datacenter. But replication may fail to delete an entry that exists only here, or whose content
-/// here conflicts with the primary's. So a write that deletes such an entry is also applied
-/// locally.
+/// datacenter. But replication may leave an entry alone that exists only here, or that conflicts
+/// with the primary's, so that an operator can settle the difference. So a write that deletes such
+/// an entry is also applied locally.
 pub(super) async fn write(
     server: &dyn MeshHost,
     write: &EntryWrite,
@@ -63,10 +63,10 @@ pub(super) async fn write(
         },
     }
 
-    // The deletion has been sent to the primary datacenter above, and remains to be applied
-    // locally. But replication may have removed the configuration entry here while we waited for
-    // the primary's answer. `current_route` then returns `Primary`, which means that there is
-    // nothing to do locally.
+    // The client is deleting a configuration entry that differed from the primary's, so we cannot
+    // rely on replication to remove it here. The deletion has been sent to the primary, and must be
+    // applied locally too. But first check whether the entry has disappeared while we waited for
+    // the primary. `current_route` then returns `Primary`, and nothing is left to do.
     if current_route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }
@@ -123,8 +123,9 @@ async fn with_primary_index(
     mut write: EntryWrite,
     caller: &Caller,
 ) -> Result<EntryWrite, MeshError> {
-    // Only a check-and-set write needs translating. Assigning to `*cas` below changes the index
-    // inside `write`.
+    // A check-and-set write carries the modify index of the entry that the client has read. The
+    // same entry has a different index in the primary datacenter, so the code below replaces the
+    // index inside `write` through `cas`. Any other write is forwarded unchanged.
     let Some((EntryKey { kind, name }, cas)) = write.condition() else {
         return Ok(write);
     };

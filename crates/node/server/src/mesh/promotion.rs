@@ -96,14 +96,16 @@ pub(crate) async fn obstacles(
         Ok(after) => after,
         Err(error) => return vec![error.to_string()],
     };
-    // A promoted datacenter inherits its CA settings from `stored_copy`, its copy of the old
-    // primary's settings. Fetching `primary_settings` above normally updates that copy too. But if
-    // a server in either datacenter runs an older version of Tribune, the settings are fetched
-    // without being stored. The copy may then be outdated.
+    // If this datacenter becomes the primary, it will inherit the CA settings in `stored_copy`, its
+    // saved copy of the current primary's settings. `primary_settings` was normally just fetched
+    // from the primary, which also updates the copy. But the copy is not updated if a server in
+    // either datacenter runs an older version of Tribune. So if the two differ, the primary's
+    // current settings cannot be inherited.
     let cannot_be_inherited = primary_settings != stored_copy;
-    // If the stored copy of the primary's CA settings is outdated, a promotion cannot carry the
-    // current settings over, so warn the operator. No warning is needed if this datacenter already
-    // uses the same certificate lifetimes and signing rate as the primary.
+    // An older version of Tribune can read the primary's CA settings, but cannot store them for
+    // this datacenter to inherit when it becomes the primary. Warn the operator that the settings
+    // would be lost. No warning is needed if this datacenter already uses the same certificate
+    // lifetimes and signing rate as the primary.
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
@@ -114,8 +116,11 @@ pub(crate) async fn obstacles(
     conflicts
 }
 
-/// Fetches the primary datacenter's CA settings, or returns `None` if that fails. If both
-/// datacenters are new enough, this also updates this datacenter's stored copy of the settings.
+/// Fetches the primary datacenter's CA settings, or returns `None` if that fails.
+///
+/// This also saves the settings, so that this datacenter can inherit them if it becomes the
+/// primary. They are not saved if a server in either datacenter runs a version of Tribune that does
+/// not support that.
 async fn ask_primary_for_settings(
     server: &dyn MeshHost,
     primary: &str,
@@ -139,10 +144,9 @@ async fn ask_primary_for_settings(
     Some(SharedSettings {
         has_own_key: !settings.private_key.is_empty(),
         has_own_root: !settings.root_cert.is_empty(),
-        // `CaSettings::shared` supplies all other fields of `SharedSettings`. It expects the root
-        // of the CA that the settings describe, which is the primary's CA. Passing our own root is
-        // harmless, because the root only affects `has_own_key` and `has_own_root`, which are set
-        // above.
+        // `CaSettings::shared` fills in the remaining fields from the primary's CA settings. It
+        // takes a CA root only to compute `has_own_key` and `has_own_root`, which are set above. So
+        // it does not matter which root we pass, and our own is at hand.
         ..settings.shared(config, view.connect().active()?)
     })
 }
@@ -227,8 +231,10 @@ pub(super) async fn inherit(
         .saturating_add_unsigned(2 * context.service_life.as_secs());
     mesh_ca.earlier_leaves_end_s = mesh_ca.earlier_leaves_end_s.max(leaves_end_s);
 
-    // `successor` describes the root that this datacenter must create. It is `None` if the
-    // datacenter already signs with a root of its own that the mesh trusts.
+    // This datacenter has just become the primary, and a primary signs certificates with a CA root
+    // of its own. `successor` describes the root to create as a replacement for the old primary's.
+    // It is `None` if this datacenter was the primary before, and the mesh still trusts its root
+    // from that time.
     let mut new_root = None;
     if let Some(successor) = promotion::successor(context)
         && let Some(old_primary_root) = our_trust.active()
@@ -254,8 +260,9 @@ pub(super) async fn inherit(
         our_trust.roots.clone(),
     ));
     // The command makes this datacenter, as the new primary, take over the CA roots and settings of
-    // the previous primary. It has no effect if a concurrent write has changed the CA. If it is
-    // still needed after that, the next call of `ca::signing_view` tries again.
+    // the previous primary. It has no effect if a concurrent write has changed the CA. In that
+    // case, the next call of `ca::signing_view` tries again, unless the concurrent write has
+    // already completed the takeover.
     let is_stored = propose(server, command).await?;
     if is_stored {
         tracing::info!("this datacenter is now the primary, so its root signs for the mesh");

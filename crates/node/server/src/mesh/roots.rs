@@ -47,8 +47,8 @@ pub fn run(server: Server) -> Task {
     boxed(async move {
         let mesh = &server.profile.calls.mesh;
         let mut last_logged = String::new();
-        // Wakes this task when the primary datacenter changes. The channel also reports unrelated
-        // changes, such as a failing replication token.
+        // Wakes this task when another datacenter becomes the primary. The channel also fires for
+        // some unrelated changes, which only cause a harmless extra pass through the loop.
         let mut primary_changes = federation_driver::state(&server).announcement();
         loop {
             primary_changes.mark_unchanged();
@@ -90,10 +90,10 @@ pub fn run(server: Server) -> Task {
 /// that a newly promoted primary has a root of its own.
 async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
-        // `mesh_ca().primary` holds the CA roots that a secondary datacenter has copied from the
-        // primary. This datacenter is the primary, so if that field is still set, it has only just
-        // been promoted. It may then need a CA root of its own, which `signing_view` creates as a
-        // side effect.
+        // A secondary datacenter stores the primary's CA roots in `mesh_ca().primary`. This
+        // datacenter is the primary, so if that field is still set, it has only just been promoted.
+        // A primary must sign with a CA root of its own. Call `signing_view`, which creates that
+        // root if it is missing.
         let was_promoted = server.view().mesh_ca().primary.is_some();
         if was_promoted {
             ca::signing_view(server).await?;
@@ -111,17 +111,20 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
     let token = context.token();
     let link = server.link(&primary_name).await?;
     let trust = link.read(query::trust(), Read::of(&token)).await?;
-    // Ask the primary which datacenters have received its active CA root. After a promotion, this
-    // datacenter must not sign under the new root while other datacenters cannot verify the
-    // resulting certificates. Only the leader decides when to switch, so followers need not ask.
+    // Ask the primary which datacenters have received its active CA root. A datacenter that has
+    // just become the primary creates a new root. We must not sign certificates under that root
+    // until the other datacenters have it, or they could not verify them. Only our leader decides
+    // when to switch to the new root, so followers need not ask.
     let report = if context.is_leader {
         ledger::copy_from_primary(server, &primary_name, &token).await
     } else {
         None
     };
-    // `report` says which datacenters have not received the primary's active CA root yet. They
-    // could not verify certificates that we sign under that root. So without a report, assume that
-    // some datacenter still lacks the root.
+    // As a secondary datacenter, we sign with an intermediate certificate under the primary's CA
+    // root. `report` lists the datacenters that lack the primary's active root, and so might be
+    // unable to verify our certificates. There is no report if this server is a follower, or if the
+    // primary has not answered. To be safe, assume in that case that some datacenter lacks the
+    // root.
     let may_be_lagging = report.is_none_or(|report| {
         !report
             .lagging_except(&server.mesh().settings.datacenter)
@@ -138,9 +141,10 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
         let new_own_root = None;
         ca::store(server, &view, ca, new_own_root).await?;
     }
-    // The CA roots are up to date, so clear any error that an earlier attempt to update them has
-    // left in the status. The caller would clear it too, but only after this function returns, and
-    // the code below can wait for up to a minute.
+    // The CA roots are up to date, so clear any error that an earlier attempt has left in the
+    // replication status. The caller clears it too, but only after this function returns. The code
+    // below waits for the next change of the CA, so operators would see an outdated error for up to
+    // a minute.
     server.mesh().set_root_error(None);
 
     let inputs = UpdateInputs {
@@ -208,8 +212,9 @@ impl UpdateInputs {
 /// must sign with, or `None` if both are already stored.
 ///
 /// Pass true for `may_be_lagging` if another datacenter may still lack the primary's active root.
-/// If that root comes from a promotion, we then keep our old chain, so that the other datacenter
-/// can still verify our certificates.
+/// This matters after a different datacenter has become the primary and created a new root.
+/// Certificates under that root can be verified only by those who have it, so we keep signing with
+/// our old chain for the time being.
 async fn wanted_trust(
     server: &Server,
     primary_name: &str,
@@ -258,9 +263,10 @@ async fn wanted_trust(
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    // Detect whether this datacenter is about to become the primary without ever having had the
-    // mesh's CA roots. In that case, the `match` below stores the old primary's roots even if the
-    // old primary refuses to sign. Otherwise this datacenter would start a new trust domain.
+    // The code below asks the primary to sign our intermediate CA certificate, and stores the
+    // primary's roots along with it. A primary that is handing its role over to us may refuse to
+    // sign. If we have never had the mesh's roots, we must store them despite that refusal. Without
+    // them, this datacenter would start a new trust domain once it is the primary.
     let is_promoted_without_roots = view
         .copies()
         .ownership()

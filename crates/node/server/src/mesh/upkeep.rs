@@ -25,7 +25,9 @@ struct RootMaintenance {
     /// Adds the datacenters of the WAN pool to a list that the CA keeps. The CA does not retire a
     /// root while a listed datacenter may still need it.
     enrollment: Enrollment,
-    /// Counts down how much longer each root must stay trusted.
+    /// A replaced CA root must stay trusted until the certificates that it has signed have expired.
+    /// This counts down the remaining time for each root. At zero, this datacenter's certificates
+    /// do not need the root anymore.
     countdown: Countdown,
     /// Decides when the active root is replaced.
     renewal: RootRenewal,

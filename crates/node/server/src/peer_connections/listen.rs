@@ -50,7 +50,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// key.
 const FIRST_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
-/// The purpose of a connection that carries Raft's own messages.
+/// In the handshake, the connecting side sends one byte that says what the connection is for. This
+/// value announces a connection that carries Raft's own messages.
 const CONSENSUS: u8 = Channel::Consensus as u8;
 /// The handshake byte for a connection between servers that carries messages outside Raft, such as
 /// forwarded requests.
@@ -67,7 +68,9 @@ pub(crate) struct ClientConnection {
 
 #[derive(Debug)]
 pub(crate) enum FirstMessage {
-    /// The agent wants to send requests. The server answers with an [`agent_message::Welcome`].
+    /// A client agent opens a connection over which it will send requests. The `Hop` is present
+    /// only if the connection crosses datacenters, and says how it is relayed. The server answers
+    /// with an [`agent_message::Welcome`].
     Greeting(Greeting, Option<Hop>),
     /// The agent wants a certificate. The server answers with one in PEM form, or with the reason
     /// for refusing it, and then closes the connection.
@@ -191,9 +194,10 @@ impl ServerPort {
                 session.while_allowed(Box::pin(receive)).await
             }
             Work::Snapshots => {
-                // `is_proven` is false if the peer has not proved that it knows the gossip key,
-                // which only Tribune's first version cannot do. That version sends shorter snapshot
-                // requests, so `serve` needs the flag to know which format to expect.
+                // Peers normally prove in the handshake that they know the gossip key. Servers that
+                // run Tribune's first version cannot, and are admitted without the proof so that
+                // rolling upgrades work. They also send shorter snapshot requests, so `is_proven`
+                // tells `serve` which format to expect.
                 let serve = self.snapshots.serve(&mut stream, is_proven);
                 session.while_allowed(Box::pin(serve)).await
             }

@@ -152,14 +152,15 @@ impl Peers {
             .snapshot_readers()
             .retain(|id| peers.contains_key(id));
 
-        // The peers that are still in `old_peers` are not in the new list.
+        // Raft has given us a new list of the servers that it needs to reach, and the peers that
+        // remain in `old_peers` are not on it. Stay connected to those that are in the gossip pool
+        // (`is_found`), and drop the others.
         for (id, mut peer) in old_peers.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // Raft has just dropped this peer, and has forgotten everything about it. But the
-                // peer is still in the gossip pool, and may join the cluster again. Raft learns
-                // about a server from the introduction at the start of a connection, so open a new
-                // connection. This happens only once, because `Peer::dial` returns a peer whose
-                // `is_listed` is false.
+                // This server was on Raft's previous list of peers (`is_listed`), but is not on the
+                // new one, so Raft has forgotten it. The server is still in the gossip pool, and
+                // may join the cluster again. Raft learns about a server only from the introduction
+                // at the start of a connection, so open a new connection.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }

@@ -47,10 +47,10 @@ pub(super) async fn follow_pool(
             agents,
             is_complete,
         }));
-        // The code below dials every server in the gossip pool, without singling out this server's
-        // own address. If TLS is required, even that connection needs a certificate that is valid
-        // between servers. A single server should be able to run without such a certificate, so it
-        // dials nothing.
+        // The code below connects to every server address in the gossip pool. It does not filter
+        // out this server's own address, so the server also connects to itself. If TLS is required,
+        // that connection would need a certificate for traffic between servers. A lone server
+        // should not need such a certificate, so skip connecting in that case.
         let skips_dialling = servers.len() == 1 && peers.access.needs_tls();
         let servers = if skips_dialling {
             BTreeSet::new()

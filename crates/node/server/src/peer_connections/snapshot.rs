@@ -132,9 +132,10 @@ impl SnapshotTransfers {
             // snapshot request is the Raft id of the server that is asking.
             let may_copy = match request.try_get_u64_le() {
                 Ok(requester) => self.access.snapshot_readers().contains(&requester),
-                // Tribune's first version sends no Raft id, so we cannot tell which server is
-                // asking for the snapshot. Let it copy the snapshot as long as we have offered one
-                // to any server.
+                // A server that runs Tribune's first version does not send its Raft id. So we
+                // cannot check that it is one of the servers that Raft has told to fetch our
+                // snapshot. It must still be able to catch up, so allow the request if Raft has
+                // told any server to do so.
                 Err(_) => !self.access.snapshot_readers().is_empty(),
             };
             let read = move |disk: &mut dyn Disk| {
@@ -225,9 +226,9 @@ impl SnapshotTransfers {
     ) -> Result<SnapshotPart, FetchError> {
         let RemoteSnapshot { index, term, .. } = snapshot;
         // `is_proven` is true if the other server has proved in the handshake that it knows the
-        // gossip key. A server that has not done so runs the first version of Tribune. That version
-        // expects a shorter request, so the code below uses `is_proven` to choose the request
-        // format.
+        // gossip key. With a wrong key, connecting fails. So false means that the server runs
+        // Tribune's first version, which is exempt from the proof. That version expects a shorter
+        // request, so the code below uses `is_proven` to choose the format.
         let OpenConnection {
             stream, is_proven, ..
         } = match connection {

@@ -7,21 +7,19 @@ use tribune_state::catalog::{CatalogBody, ServiceRead};
 use tribune_state::prepared_query::execute::{Execution, QueryTarget, ServiceQuery, selects};
 use tribune_state::{Body, Index, query};
 
-/// Who runs a prepared query: a client that asks once, a watch, or a mesh proxy. Only a client that
-/// asks once gets the instances shuffled.
+/// Who runs a prepared query: a client that asks once, a watch, or a mesh proxy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// A client runs the query once, through HTTP or DNS, instead of watching it. The instances are
     /// shuffled, to spread clients over them.
     Lookup,
-    /// A watch. Instances are not shuffled, because every new order would look like a changed
-    /// result.
+    /// A client watches the query's result for changes. Unlike for a single lookup, the service
+    /// instances are not shuffled, because every new order would look like a changed result.
     Watch,
-    /// The query is run for a mesh proxy that needs the instances of an upstream. The instances are
-    /// not shuffled.
+    /// A mesh proxy uses the query to find the addresses of an upstream service.
     ///
-    /// The instances may be sidecars or gateways in front of the real service. In that case, the
-    /// decision to fail over also considers the health of the real service.
+    /// In the mesh, those addresses may belong to sidecars or gateways in front of the service. So
+    /// the decision to fail over also considers the health of the service behind them.
     Upstream,
 }
 

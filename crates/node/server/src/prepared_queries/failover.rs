@@ -88,7 +88,8 @@ pub(super) async fn fail_over(
         }
     }
     Execution {
-        // The first target is this datacenter, which is not a failover.
+        // Count the failover attempts. `targets` lists every place where the query has looked for
+        // instances, starting with the local datacenter, so subtract one.
         failovers: targets.len() - 1,
         ..best.found
     }

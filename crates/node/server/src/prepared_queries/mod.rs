@@ -45,9 +45,10 @@ pub(crate) async fn call(
     let result = execute(server, request, caller, consistency, purpose).await?;
     Ok(match call {
         ServerCall::Execute(..) => CallOutcome::Executed(result.map(|(execution, _)| execution)),
-        // This call comes from a DNS lookup, a proxy, or a watch on the prepared query. Each of
-        // them must notice when the result changes. So besides the result, the reply contains the
-        // indexes of all data that the query read.
+        // Besides the result, return the index of each piece of data that the prepared query has
+        // read. A watch or a proxy uses those indexes in blocking queries, to wait until the result
+        // may have changed. A DNS lookup uses the same list to see which datacenters did not
+        // answer.
         _ => CallOutcome::ExecutedForWatch(result),
     })
 }

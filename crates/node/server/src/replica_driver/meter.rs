@@ -107,8 +107,9 @@ impl Meter {
 
     /// Records that log entries were applied, and the resulting state became visible to readers.
     pub fn published(&mut self, now: Duration) {
-        // One call to `Replica::step` may lead to several calls of this method. Reset
-        // `last_step_time`, so that the step's duration is counted only once.
+        // Add the duration of the last `Replica::step` to the metrics for applying log entries. One
+        // step may lead to several calls of this method, so reset `last_step_time` to add it only
+        // once.
         let step_time = std::mem::take(&mut self.last_step_time);
         self.applying += step_time;
         if let Some(PendingBatch { entries, sent_at }) = self.pending.take() {

@@ -281,9 +281,10 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         if published.events.contains(&Event::Restored) {
             tracing::info!("restored a backup");
         }
-        // In the mode `Withdrawn`, the cluster refuses writes and hides its servers from Consul's
-        // agents, so that those agents talk only to Consul's own servers. Detect the switch to this
-        // mode, at which all blocking queries are woken below.
+        // In the mode `Withdrawn`, this cluster leaves the datacenter to Consul's servers, and
+        // refuses reads that need current data. Detect the switch to that mode, so that the code
+        // below can wake all blocking queries. Otherwise they would keep waiting here for changes
+        // that happen only in Consul.
         let is_withdrawn = |view: &View| view.mode() == Some(Mode::Withdrawn);
         let has_just_withdrawn = is_withdrawn(&published.view) && !is_withdrawn(&previous);
 

@@ -16,13 +16,13 @@ use crate::fatal_errors::ServerFailure;
 
 /// How long the disk thread may be busy with one job before it counts as stalled.
 ///
-/// A client's write has to be appended to the log by the disk thread anyway. To save waking a
-/// second thread, the disk thread normally also passes the write to Raft. But a stalled disk would
-/// then delay sending the write to the followers. So during a stall, each new write also wakes the
-/// server's main Raft thread.
+/// The disk thread has to append each client's write to the log. To save waking a second thread, it
+/// normally also passes the write to Raft. But a stalled disk would then delay sending the write to
+/// the followers. So whoever queues a write checks this limit, and also wakes the main Raft thread
+/// if it is exceeded.
 ///
-/// No timer detects the stall. A write that was queued before the limit was reached waits until the
-/// next message or Raft tick wakes a thread.
+/// A write that was queued before the limit was reached is delayed until the next message or Raft
+/// tick at most.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 pub(crate) const REPLICA_THREAD: &str = "replica";
@@ -44,9 +44,9 @@ pub(crate) struct Turns {
 
 #[derive(Default)]
 struct DiskActivity {
-    /// True if the disk thread has been woken to pass clients' queued writes to Raft, and has not
-    /// started yet. The disk thread gets this task because it must append those writes to the log
-    /// anyway.
+    /// True from the moment when the thread that writes the Raft log is asked to pass clients'
+    /// queued writes to Raft, until it begins to do so. Further writes need not wake that thread
+    /// again in the meantime.
     is_asked: bool,
     /// When the disk thread began its current disk job, or `None` if it has none.
     busy_since: Option<Instant>,
@@ -92,8 +92,10 @@ impl Turns {
         state.turn()
     }
 
-    /// Sets the function that wakes the disk thread. `wake` must make that thread call
-    /// [`Turns::take_on_disk_thread`].
+    /// Sets the function that wakes the disk thread when a client's write is queued. That thread
+    /// has to append the write to the log anyway, so letting it pass the write to Raft too saves
+    /// waking a second thread. `wake` must make the disk thread call
+    /// [`Turns::take_on_disk_thread`], which processes the queue.
     pub(crate) fn set_disk(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.wake_disk.get_or_init(|| Box::new(wake));
     }
@@ -102,10 +104,10 @@ impl Turns {
     /// doing so, this does not wait. It wakes the replica's own thread instead, which processes the
     /// jobs afterwards.
     pub fn take(&self) {
-        // `try_take_turn` processes the queued jobs on this thread, and returns the time until they
-        // must be processed again. If it could not run at all, or if that time is zero, wake the
-        // main Raft thread to do the remaining work. Any longer time ends at the next regular Raft
-        // tick, at which that thread wakes up anyway.
+        // `try_take_turn` processes the queued jobs on this thread, and returns how long Raft can
+        // then sleep. Zero means that work is left, and `None` that this thread could not run Raft
+        // at all. In both cases, wake the main Raft thread. For a longer time that is unnecessary,
+        // because that thread wakes up by itself at the next Raft tick.
         let is_work_left = self.try_take_turn().is_none_or(|wait| wait.is_zero());
         if is_work_left {
             self.wake();
@@ -128,9 +130,9 @@ impl Turns {
         }
     }
 
-    /// Wakes a thread to process a newly queued write. The disk thread is preferred, because it has
-    /// to append the write to the log anyway. While it is busy, further writes accumulate into one
-    /// batch.
+    /// Wakes a thread to pass a client's newly queued write to Raft. This is normally the disk
+    /// thread rather than the main Raft thread, because the disk thread has to append the write to
+    /// the log anyway. While it is busy, further writes accumulate into one batch.
     pub(crate) fn wake_for_write(&self) {
         let Some(wake_disk) = self.wake_disk.get() else {
             return self.wake();

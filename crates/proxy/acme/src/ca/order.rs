@@ -57,9 +57,9 @@ pub(crate) async fn place(
         // The library's error does not include the HTTP status, so take it from the transport.
         let status = transport.last_response().status;
         let lacks_feature = matches!(error, Error::Unsupported(_));
-        // The status 201 means that the CA has created the order. The ACME library still reports an
-        // error if the created order lacks the `replaces` field that we sent. So an error with this
-        // status means that the CA has ignored the field.
+        // The `replaces` field of an order tells the CA which certificate is being renewed. If the
+        // CA ignores the field, it creates the order (status 201), but the ACME library still
+        // returns an error. Recognise that case, so that we order again without the field.
         let has_ignored_field = status == StatusCode::CREATED;
         let is_about_field = lacks_feature || has_ignored_field || is_permanent_refusal(status);
         if !is_about_field {

@@ -26,8 +26,9 @@ use crate::error::AcmeError;
 /// orders.
 const SESSION_TTL: Duration = Duration::from_secs(10);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(3);
-/// How many failures in a row are not reported. After a start, an agent needs a moment to register
-/// its node, and the servers need one to elect a leader.
+/// How many times in a row the task may fail to renew its session or write its KV key before it
+/// reports an error. A few failures are normal just after a start. Creating a session requires a
+/// registered node and a leader, and both take a moment.
 const QUIET_FAILURES_MAX: u32 = 2;
 /// The timeout for destroying a session, so that a balancer stops promptly even without servers.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -220,9 +221,10 @@ impl Holder {
             Some(id) if self.renew(&id).await? => id,
             _ => {
                 // There is no session, or it has expired, so create a new one. Clear `session`
-                // first, so that an expired id is not kept if the creation fails. This function
-                // stores `value` in a KV key that is named after the session id. A new session
-                // means a new key, so reset `is_written`.
+                // first, so that an expired id is not kept if the creation fails.
+                //
+                // Also reset `is_written`. The KV key for `value` is named after the session, so
+                // the value must be written again under the new name.
                 *session = None;
                 is_written = false;
                 session.insert(self.create().await?).clone()

@@ -82,8 +82,10 @@ pub(crate) struct NameRecord {
 impl NameRecord {
     /// Returns when the next certificate order for this host name is due.
     ///
-    /// `age_ms` is how long this `NameRecord` is known to have been unchanged. With it, the pause
-    /// after a failure ends on time even if `retry_ms` was set by a machine whose clock was ahead.
+    /// After a failed order, this record stores when the backoff ends. That time is too late if it
+    /// came from a machine whose clock was ahead. So the backoff also ends once the record has been
+    /// unchanged for the backoff's full length. `age_ms` is how long the caller has seen the record
+    /// unchanged.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
         // After a failed attempt to order a certificate, the next attempt must wait until
         // `retry_ms`. But the machine that stored `retry_ms` may have had a clock that was far

@@ -28,15 +28,16 @@ const DEBT_MS_MAX: u64 = 5 * DEBT_PER_FAILURE_MS;
 const VISIT_PAUSES_MS: [u64; 4] = [3 * SECOND_MS, 3 * SECOND_MS, 20 * SECOND_MS, MINUTE_MS];
 /// A client's TLS handshake for a host name suggests that the CA can reach the name too, so it can
 /// trigger a quick retry of a failed certificate order. Once the CA has refused more orders than
-/// this for the name, such a retry must wait for `LATE_VISIT_PAUSE_MS` after the last failure. The
-/// CA allows five failures per hour, so reaching this number takes at least about a day.
+/// this for the name, such a retry must wait for `LATE_VISIT_PAUSE_MS` after the last failure.
+/// Slowing down matters because the CA blocks a name that fails too many times in a row.
 const FREQUENT_REFUSALS_MAX: usize = 120;
 const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
-/// Once the CA has refused more certificate orders than this for a host name, clients' TLS
-/// handshakes stop triggering new orders. At one retry per hour, that happens after about a month.
+/// When a client connects under a host name, the CA can probably reach that name too, so a failed
+/// certificate order is retried early. Once the CA has refused more orders than this for the name,
+/// those early retries stop, and only the normal backoff applies.
 ///
-/// The reason is that the CA blocks a host name after 1,152 consecutive failed validations, and
-/// lowers its count by only one per day. Stopping here keeps the name well below that limit.
+/// Let's Encrypt blocks a host name after 1,152 consecutive failed validations, and forgives only
+/// one per day. Stopping here keeps the name well below that limit.
 const VISIT_REFUSALS_MAX: usize = 840;
 /// The ports at which the CA validates, each with its challenge.
 const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
@@ -106,7 +107,9 @@ pub(crate) struct AttemptContext<'a> {
     /// The ports on which the load balancer was listening when it tried to order the certificate.
     pub ports: &'a BTreeSet<u16>,
     /// True if this certificate order was started before the backoff from an earlier failure had
-    /// ended, because there were signs that the CA could reach the load balancer.
+    /// ended. That happens when a client connects under the host name, or when the load balancer
+    /// opens port 80 or 443. If such an order fails too, the next one tries a different challenge
+    /// type.
     pub was_early: bool,
     /// The pause that the CA has asked for, or 0.
     pub retry_after_ms: u64,
@@ -123,8 +126,10 @@ impl FailedValidations {
     /// `refusals` is the number of orders for this host name that the CA has refused for any
     /// reason, including the order that has just failed.
     pub fn add(&mut self, attempt: &AttemptContext<'_>, refusals: usize, now_ms: u64) -> u64 {
-        // Compute how long the earlier failures still count against the CA's rate limit. Cap that
-        // time, because a machine whose clock was far ahead may have set `forgiven_at_ms`.
+        // Each failed validation counts against the CA's rate limit for a while, and
+        // `forgiven_at_ms` is when the earlier failures stop counting. Compute the time until then.
+        // Cap it, because all load balancers share this value through the KV store, and one of them
+        // may have a clock that is far ahead.
         let earlier_debt_ms = self.forgiven_at_ms.saturating_sub(now_ms).min(DEBT_MS_MAX);
         let debt_ms = earlier_debt_ms + DEBT_PER_FAILURE_MS;
         self.forgiven_at_ms = now_ms + debt_ms;
@@ -134,22 +139,24 @@ impl FailedValidations {
         let next_failure = 1;
         let rate_limit_wait_ms = wait_for_room_ms(debt_ms, next_failure);
         let allowed_at_ms = now_ms + rate_limit_wait_ms.max(attempt.retry_after_ms);
-        // The CA has just failed to validate the host name, which it does by connecting to port 80
-        // or 443. If the load balancer has not listened on both ports yet, the operator may fix
-        // this by adding a listener, and we then want to order again at once. But the CA allows
-        // only a few failed validations per hour, and the retries that clients trigger by
-        // connecting could use them all up. So reserve one validation for the order that follows a
-        // new listener.
+        // The CA validates a host name by connecting to port 80 or 443, and has just failed to do
+        // so. If the load balancer has not listened on both ports yet, the operator may fix this by
+        // opening the other one. We then want to order the certificate again at once.
+        //
+        // But the CA allows only a few failed validations per hour. We also retry whenever a client
+        // connects under the host name, and those retries could use up the allowance. So they must
+        // leave one validation unused.
         let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
         let reserved_failures = u64::from(has_untried_port);
         let reserve_kept_at_ms =
             now_ms + wait_for_room_ms(debt_ms, next_failure + reserved_failures);
-        // A client's TLS handshake can trigger a retry of the failed certificate order. The
-        // earliest time for that retry is the latest of these:
+        // A client's TLS handshake for the host name can trigger a retry of the failed certificate
+        // order. That retry must wait for all of these:
         // - the end of `pause_ms`, the minimum pause after a failure;
-        // - `allowed_at_ms`, when the CA allows another validation;
-        // - `reserve_kept_at_ms`, when the CA's rate limit also has room for any spare validation
-        //   that we keep in case the operator opens port 80 or 443.
+        // - `allowed_at_ms`, when the CA's rate limit allows another attempt;
+        // - `reserve_kept_at_ms`, when the rate limit also has room for an attempt that we may have
+        //   set aside. That attempt lets us order at once if the operator fixes the failure by
+        //   opening port 80 or 443.
         let visit_at_ms = visit_pause_ms(debt_ms, refusals).map(|pause_ms| {
             (now_ms + pause_ms)
                 .max(allowed_at_ms)
@@ -192,12 +199,13 @@ impl FailedValidations {
         if !hints.is_visited {
             return None;
         }
-        // A client has reached the HTTPS port, so the CA probably can too. Therefore prefer the
-        // TLS-ALPN-01 challenge, which uses that port.
+        // We are retrying a failed certificate order early, because a client has reached the HTTPS
+        // port. The CA can probably reach that port too, so prefer the TLS-ALPN-01 challenge, which
+        // uses it.
         //
-        // But `was_early` means that the last attempt was also started because a port seemed
-        // reachable, and it failed anyway. Do not guess again in that case. `None` makes the order
-        // avoid the challenge type that failed last time.
+        // But if the failed order was itself an early retry (`was_early`), such a guess has already
+        // been wrong once. Pass `None` in that case, which makes the new order avoid the challenge
+        // type that failed last time.
         let challenge = if last.was_early {
             None
         } else {
@@ -216,9 +224,13 @@ fn wait_for_room_ms(debt_ms: u64, failures: u64) -> u64 {
     (debt_ms + failures * DEBT_PER_FAILURE_MS).saturating_sub(DEBT_MS_MAX)
 }
 
-/// Returns the minimum pause between a failed validation and a retry that a client's TLS handshake
-/// triggers. Returns `None` if the CA has refused the host name so often that handshakes must not
+/// After the CA has failed to reach a host name, a client's TLS handshake for that name suggests
+/// that a new certificate order would succeed. Returns the minimum pause between the failure and
+/// such a retry. Returns `None` if the CA has refused the name so often that handshakes must not
 /// trigger retries anymore.
+///
+/// `debt_ms` is how long the recent failures still count against the CA's rate limit. The pause
+/// grows with it.
 fn visit_pause_ms(debt_ms: u64, refusals: usize) -> Option<u64> {
     if refusals > VISIT_REFUSALS_MAX {
         return None;

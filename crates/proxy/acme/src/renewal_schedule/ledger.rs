@@ -89,8 +89,11 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     /// Returns why and until when a certificate order must wait, or `None` if it may be placed at
-    /// once. `kind` selects the rate limit: renewals have the highest one, followed by first orders
-    /// and then retries.
+    /// once.
+    ///
+    /// To stay within the CA's rate limit, Tribune holds orders back when too many were placed
+    /// recently. The threshold depends on `kind`: retries are held back first, then first orders,
+    /// and renewals last.
     pub fn order_delay(&self, kind: OrderKind, now_ms: u64) -> Option<OrderDelay> {
         if is_running(self.paused_until_ms, PAUSE_MS_MAX, now_ms) {
             return Some(OrderDelay {

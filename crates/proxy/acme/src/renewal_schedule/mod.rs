@@ -37,9 +37,8 @@ const KEPT_DAYS: u64 = 30;
 /// How long the KV keys of a host name are kept if the name never got a certificate and does not
 /// need one anymore.
 ///
-/// This is much shorter than `KEPT_DAYS`. The setting `acme.max_new_certificates` limits how many
-/// new host names get a certificate per week, but names that the CA has refused do not count
-/// against it. The keys of those names could therefore pile up without limit.
+/// The time is short, because nothing else keeps such keys from piling up. The weekly limit on new
+/// host names (`acme.max_new_certificates`) does not count the names that the CA has refused.
 const FAILED_KEPT_DAYS: u64 = 1;
 /// The certificate and the other KV keys of an unused host name are deleted some time after the
 /// certificate expires. A wrong wall clock could make that happen too early. So a load balancer
@@ -59,8 +58,9 @@ pub(crate) struct PlanInput<'a> {
     pub observations: &'a Observations,
 }
 
-/// The local facts that affect when this load balancer orders or deletes certificates. They are not
-/// shared with other load balancers through the KV store.
+/// What this load balancer alone knows, such as its open ports and the host names that clients have
+/// requested from it. This affects when it orders or deletes certificates, but is not shared with
+/// other load balancers through the KV store.
 #[derive(Default)]
 pub(crate) struct Observations {
     /// The ports of this balancer's HTTP and HTTPS listeners.
@@ -68,8 +68,9 @@ pub(crate) struct Observations {
     /// The host names that a client has requested in a TLS handshake since the last attempt to
     /// order their certificate.
     pub visited: BTreeSet<String>,
-    /// How long this load balancer has seen each host name's `NameRecord` stay unchanged in the KV
-    /// store.
+    /// The KV store has a record of the certificate orders for each host name. This is how long
+    /// this load balancer has seen each record stay unchanged. The timestamps inside a record may
+    /// come from a wrong clock, so backoffs and deletions also take these ages into account.
     pub ages: Ages,
 }
 
@@ -167,10 +168,12 @@ fn plan_orders<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
 /// Adds a step to `plan` for each host name that needs no certificate anymore. The step deletes the
 /// name's KV keys.
 ///
-/// The time of the deletion is computed with the local wall clock, which may be wrong. Two more
-/// conditions therefore guard against deleting too early. The certificate must have expired by the
-/// CA's clock, and this load balancer must have seen the name's `NameRecord` stay unchanged for a
-/// day.
+/// The time of the deletion is computed with the local wall clock, which may be wrong. Two
+/// conditions that do not depend on that clock guard against deleting too early:
+///
+/// - The name's certificate must have expired before the start date of the newest certificate that
+///   the CA has issued to us.
+/// - This load balancer must have seen the name's record in the KV store stay unchanged for a day.
 fn plan_deletions<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
     let PlanInput {
         wanted,

@@ -85,9 +85,10 @@ impl IssuedCertificate {
         if self.received_ms <= now_ms {
             return self.renew_ms;
         }
-        // `received_ms` is in the future, so it was recorded by a machine whose clock was ahead.
-        // `renew_ms` was computed with that clock, and may be too late. Renew at the latest when
-        // two thirds of the certificate's validity period have passed.
+        // The certificate seems to have been received in the future, so the load balancer that
+        // ordered it had a clock that was ahead. The planned time of renewal, `renew_ms`, came from
+        // the same clock, and may be too late. Renew at the latest when two thirds of the
+        // certificate's validity period have passed.
         let life_ms = self.not_after_ms.saturating_sub(self.not_before_ms);
         self.renew_ms.min(self.not_after_ms - life_ms / 3)
     }

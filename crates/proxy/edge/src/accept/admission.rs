@@ -175,12 +175,13 @@ impl NewConnection<'_> {
         let listener_name = &self.port.listener.name;
         let routing = &self.port.shared.routing;
         // Decide whether to wait for the client's first byte, which shows whether the client uses
-        // TLS. The wait delays protocols in which the server speaks first.
+        // TLS. The wait delays protocols in which the server speaks first, so wait only if this
+        // listener has a TLS route.
         //
-        // If no plain TCP route matches, wait if any TLS route could apply to this listener. If a
-        // plain route does match, be stricter. A TLS route from a service tag that names no
-        // listener applies to all listeners, so one tag could delay every plain route. Such a TLS
-        // route therefore causes no wait, and the plain route gets the connection instead.
+        // A TLS route from a service tag that names no listener applies to all listeners. Ignore
+        // such routes if a TCP route without TLS matches this connection, and let that route have
+        // the connection whatever the client sends. Otherwise a single service tag could delay the
+        // connections on every listener.
         let expects_tls = if has_plain_route {
             routing.load().table.has_own_tls_routes(listener_name)
         } else {
@@ -291,10 +292,11 @@ impl NewConnection<'_> {
         let from_settings =
             find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
         let is_tls_host = |name| shared.routing.load().table.tls_host(name).is_some();
-        // The routes in service tags have not all been read from the catalog yet, so this
-        // connection may have to wait for them. It need not wait if it is for a host that is
-        // already known to serve HTTPS. Each HTTP request on the connection is routed separately,
-        // and waits for the missing routes then if necessary.
+        // The load balancer is still reading the routes in service tags from the catalog, and one
+        // of them might be the TCP route for this connection. So the connection normally waits
+        // below. It need not wait if a TCP route from the configuration already matches
+        // (`from_settings`). Nor need it wait if its host is known to serve HTTPS, because each
+        // HTTP request is then routed separately, and waits if necessary.
         let is_for_https = !listener.is_tcp && server_name.is_some_and(is_tls_host);
         if from_settings.is_some() || is_for_https {
             return from_settings;
@@ -401,8 +403,9 @@ impl From<StartError> for Rejection {
     }
 }
 
-/// How long to wait for a client's first byte before using the plain TCP route. MySQL and SMTP
-/// clients wait for the server to speak first, so this delay must be short.
+/// If a listener has routes both with and without TLS, the client's first byte shows which kind it
+/// needs. This is how long to wait for that byte before choosing the route without TLS. MySQL and
+/// SMTP clients send nothing until the server has spoken, so the wait must be short.
 const FIRST_BYTE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Tells `admit_with_tls` that there is no plain TCP route to fall back on, so a connection with an
 /// invalid TLS handshake must be refused.

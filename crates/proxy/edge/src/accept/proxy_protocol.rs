@@ -37,8 +37,9 @@ const OTHER_FAMILIES: [u8; 5] = [0x00, 0x12, 0x22, 0x31, 0x32];
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Header {
-    /// The addresses of the original connection. This is `None` for the proxy's own connection,
-    /// such as a health check, and for a client without an IP address.
+    /// The addresses of the original client's connection, as reported by the proxy in front of us.
+    /// This is `None` if that proxy has connected on its own behalf, as for a health check, or if
+    /// the client has no IP address.
     pub addresses: Option<Addresses>,
     /// The length of the whole header.
     pub bytes: usize,

@@ -24,7 +24,7 @@ pub struct CatalogWatch {
 
 /// Where a `CatalogWatch` delivers the service instances that its catalog query returns.
 enum Recipient {
-    /// The instances that the catalog query returns go to the load balancer's backends, which are
+    /// The normal case: the watched service instances go to the load balancer's backends, which are
     /// stored in `state`. A backend is the set of instances to which a route sends its traffic.
     Backends {
         /// Only the closing of this channel matters: it means that no backend needs the query.
@@ -107,9 +107,11 @@ impl CatalogWatch {
             .is_some()
     }
 
-    /// Applies `update` to the backends. Does nothing and returns `None` if this watch is no longer
-    /// needed, because a newer watch may be running the same catalog query, and its results must
-    /// not be overwritten.
+    /// Applies `update` to the load balancer's backends.
+    ///
+    /// If the backends have stopped needing this watch, does nothing and returns `None`. A newer
+    /// watch may have taken over the same catalog query, and a late result from this one must not
+    /// overwrite the newer results.
     fn update<T>(&self, update: impl FnOnce(&mut Backends) -> T) -> Option<T> {
         let Recipient::Backends { needed, state } = &self.recipient else {
             return None;

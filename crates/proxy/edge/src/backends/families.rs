@@ -178,11 +178,10 @@ impl Families {
     }
 
     /// Creates the backend for the setting `service = "*"`, with which each request's host name
-    /// selects the service. Also returns a channel that yields each service that requests select.
+    /// selects the service.
     ///
-    /// Only `Family::new` returns that channel. So this function always creates a new `Family` (a
-    /// set of connection settings and pools), whereas other backends reuse an existing one if they
-    /// can.
+    /// Also returns a channel that announces each service when a request selects it, so that the
+    /// caller can look up its instances in the catalog.
     fn create_by_host(&self) -> Result<(Arc<Backend>, mpsc::Receiver<Instances>), BackendError> {
         let Config {
             balancer,
@@ -247,8 +246,9 @@ impl Families {
         };
         let settings = family_key.settings(&self.config.balancer);
         let (family, _) = Family::new(settings, tls, self.config.own_place.clone())?;
-        // Sweep dead entries out of `by_key` only occasionally. The map can be large, since it has
-        // an entry for each mesh service that is called.
+        // `by_key` holds weak references. Remove those whose `Family` has been dropped, but only
+        // when the map's size is a power of two. Scanning at every insertion would be slow, because
+        // the map has an entry for each mesh service that is called.
         if self.by_key.len().is_power_of_two() {
             self.by_key
                 .retain(|_, cached| cached.family.strong_count() > 0);

@@ -272,8 +272,10 @@ impl Backends {
             .collect_set()
     }
 
-    /// Updates the instance lists of the backends of every service in `self.stale`, and starts or
-    /// stops catalog queries as those backends require.
+    /// Updates the backends of the services that have changed since the last call, which
+    /// `self.stale` lists. Each backend gets its current list of instances. This also starts the
+    /// catalog queries that supply those instances, and stops the queries that no backend uses
+    /// anymore.
     pub fn fill(&mut self, table: &Table) {
         for (service, removed) in std::mem::take(&mut self.stale) {
             self.update_queries(&service);

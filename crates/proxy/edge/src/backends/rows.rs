@@ -37,7 +37,8 @@ pub struct SharedRow(Arc<TaggedRow>);
 #[derive(Debug, PartialEq)]
 struct TaggedRow {
     row: CheckServiceNode,
-    /// The service tags, which are kept outside `row` so that copying the row is cheap.
+    /// The service tags. They are kept outside `row`, because backends copy `row` but do not need
+    /// the tags.
     tags: Box<[String]>,
 }
 
@@ -190,10 +191,10 @@ impl Rows {
     /// requests, and an instance joins it through its service tags. `declarations` is the result of
     /// [`Rows::declarations`].
     ///
-    /// If a backend has healthy instances, only their tags determine its routes and access rules. A
-    /// critical instance with other tags may ask for stricter rules, which are not enforced. That
-    /// instance must not get requests, not even as a last resort when too few instances are
-    /// healthy. So it is left out of the backend wherever it could be used as such a last resort.
+    /// Tags can also set access rules for a route. While a backend has healthy instances, only
+    /// their tags count. So a critical instance with different tags may ask for stricter rules than
+    /// are enforced. Some services send requests to critical instances when too few are healthy,
+    /// which would bypass those rules. For those services, the instance is left out of the backend.
     pub fn by_backend<'a>(
         &'a self,
         service: &str,
@@ -202,21 +203,27 @@ impl Rows {
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.tagged_rows().zip(declarations);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
-        // Collect the backends that have at least one healthy instance. Only those backends may
-        // have critical instances excluded below. `keys` names the backends to which an instance's
-        // service tags assign it, and `is_down` is false if some healthy instance defines the same
-        // routes as those tags.
+        // Collect the backends that have a healthy instance. In those backends, only the tags of
+        // healthy instances determine the access rules, which the code below must take into
+        // account.
+        //
+        // `keys` lists the backends that an instance's tags assign it to. If `is_down` is false,
+        // either this instance or another one with equivalent tags is healthy, so those backends
+        // qualify.
         for (tagged, keys) in rows.clone() {
             if !table.is_down(service, &tagged.tags) {
                 healthy_backends.extend(keys.iter());
             }
         }
         let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
-        // A critical instance whose access rules are not enforced is excluded below, but only if it
-        // could get requests at all. It could if the service sets a panic threshold: a share of
-        // healthy instances below which unhealthy ones are used too. A mesh service may set that
-        // threshold on its sidecar proxies, which we cannot see here. So assume that every mesh
-        // service has one.
+        // A route's access rules come from the service tags of its healthy instances. A critical
+        // instance with different tags may want stricter rules, so it must get no requests.
+        // Normally it gets none anyway. But a service can set a panic threshold: a share of healthy
+        // instances below which critical ones are used too. The loop below excludes the instance in
+        // that case.
+        //
+        // A mesh service may set the threshold on its sidecar proxies, which we cannot see here. So
+        // assume that every mesh service has one.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
@@ -243,8 +250,9 @@ impl Rows {
         key: &BackendKey,
         tagged: Option<TaggedInstances<'_>>,
     ) -> Selection {
-        // For a mesh backend, `self` lists the sidecar proxies, while `service_rows` lists the
-        // instances of the service behind them.
+        // A mesh backend depends on two catalog results. `service_rows` lists the service's
+        // instances, whose tags define the route. `self` lists their sidecar proxies, to which the
+        // requests are sent.
         let service_rows = tagged.as_ref().map(|tagged| tagged.among);
         let rows = self.members_of(key, tagged);
         let departed_nodes = self

@@ -35,8 +35,8 @@ struct Report {
 struct CountersId {
     /// The index of the instance in `Report::instances`.
     position: usize,
-    /// Identifies the backend's `Family` (the connection settings and pools that it shares with
-    /// other backends) by its memory address.
+    /// The memory address of the backend's `Family`, which holds its connection settings and pools.
+    /// It is used only as an id, to recognise backends that share their request counters.
     family_address: usize,
     port: Option<u16>,
 }

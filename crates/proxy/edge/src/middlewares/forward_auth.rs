@@ -206,10 +206,11 @@ impl ForwardAuth {
                 || pattern.is_match(&conventional)
                 || pattern.is_match(conventional.to_lowercase())
         });
-        // A broad `response_headers_pattern` could also match the headers that the load balancer
-        // sets itself, such as `X-Forwarded-For`, which would remove them from the request. So the
-        // pattern never applies to those headers. An operator who wants the authentication server
-        // to set one must list it in `response_headers`.
+        // A header that matches `response_headers_pattern` is removed from the client's request, so
+        // that only the authentication server can supply it. A broad pattern could thus remove
+        // headers that the load balancer sets itself, such as `X-Forwarded-For`. So the pattern
+        // never applies to those. An operator who wants the authentication server to set one must
+        // list it in `response_headers`.
         matches_pattern && !BALANCER_HEADERS.contains(&name)
     }
 
@@ -318,7 +319,8 @@ const PER_MESSAGE_HEADERS: [&str; 8] = [
     "upgrade",
 ];
 
-/// Headers that the balancer has written or checked. The authentication server always gets them.
+/// The headers with which the load balancer describes where a request came from. They are sent to
+/// the authentication server even if the setting `request_headers` does not list them.
 const BALANCER_HEADERS: [&str; 6] = [
     "forwarded",
     "via",

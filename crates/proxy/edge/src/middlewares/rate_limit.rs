@@ -102,9 +102,12 @@ impl RateLimit {
         let Some(mut set) = buckets.set_of(key).map(lock) else {
             return Ok(());
         };
-        // Find the token bucket for `key`, which sorts first because `false < true`. If there is
-        // none, overwrite another client's bucket. That client will start again with a full bucket,
-        // so choose the bucket that is closest to full already.
+        // Find the token bucket for `key`. It is the minimum, because only for that bucket is
+        // `other.key != key` false.
+        //
+        // The table has a fixed size, so if `key` has no bucket yet, it must take over another
+        // client's. That client will start again with a full bucket, so choose the bucket that is
+        // closest to full already.
         let own_or_fullest = set
             .iter_mut()
             .min_by_key(|other| (other.key != key, other.full_at_ns));

@@ -198,7 +198,8 @@ impl Output<'_> {
         }
     }
 
-    /// Appends a URL like `text`, but hides the values of parameters that look like secrets.
+    /// Appends a URL to the log line, truncated and escaped. Hides the values of query parameters
+    /// that look like secrets.
     fn url(&mut self, url: &[u8]) {
         // `redact` passes the URL to the closure in several pieces, with secret values replaced.
         // `self.text` would apply the length limit to each piece separately. So truncate the URL

@@ -31,8 +31,8 @@ pub(super) struct Exporter {
     /// The spans that are being sent to the collector. After a temporary failure, they stay here
     /// until the next attempt.
     ///
-    /// Once the spans have been sent or given up, only `count` is set to 0 to mark the batch as
-    /// empty. `Shard::take` resets the other fields before it refills the batch.
+    /// The batch is empty if its `count` is 0, even though its other fields may still hold old
+    /// data.
     batch: Batch,
     /// The number of failed attempts since the collector last accepted or rejected a batch.
     failures: u32,

@@ -76,7 +76,9 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
         ask(server, Signal::Failures),
         ask(server, Signal::Calls(PairSelection::Failing)),
     );
-    // The reply about failing calls between services also carries the leader's time.
+    // We have just asked the leader which calls between services are failing. Its reply happens to
+    // include its current time. Use that to estimate how far this server's clock is off, so that
+    // the operator can be warned about a wrong clock.
     if let Ok(SignalOutcome::Calls(list)) = &failing_calls {
         let request_span_s = asked_at_s..=now_s();
         update_clock_offset(server, &request_span_s, list.now_s.cast_signed());
@@ -255,10 +257,10 @@ fn consul(server: &Server) -> ConsulFacts {
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect_set(),
         could_elect: census.consul_quorum == ConsulQuorum::Electable,
-        // This flag makes the diagnosis warn that servers that are down may have newer data than
-        // this cluster. Those are usually Consul servers that gossip lists as failed. The same
-        // warning applies if one of our servers has seen another cluster's servers in the gossip
-        // pool (`were_met`), even if they have since disappeared from the member list.
+        // During a migration, servers that are down may have been in charge of this datacenter, and
+        // so may have newer data than this cluster. Set this flag to warn the operator about that.
+        // Such servers are either Consul servers that gossip lists as failed, or servers of another
+        // cluster that were seen in the gossip pool earlier (`were_met`).
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
         preferred_servers: others.preferred,

@@ -174,7 +174,8 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
         value: count_as_f64(count),
     };
     let mut gauges = vec![gauge("unchecked", "unknown", diagnosis.unchecked.len())];
-    // Only an agent that reaches no server reports `NoServers`, so a server never has it.
+    // Add a gauge for each kind of problem, except `NoServers`. That kind means that an agent
+    // cannot reach any server. These gauges are computed on a server, so it would always be zero.
     for kind in ProblemKind::ALL
         .iter()
         .filter(|kind| **kind != ProblemKind::NoServers)
@@ -195,9 +196,9 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
     let basis = current_basis(server);
-    // A cached diagnosis expires at `ROUND_AGE_MAX`. It also expires at once if the cluster's mode
-    // changes, that is, whether the cluster accepts writes. Changes to the catalog or the leader
-    // can be frequent, so those only expire a diagnosis that has reached a minimum age, as computed
+    // A cached report on the cluster's problems expires at `ROUND_AGE_MAX`. It expires at once if
+    // the cluster's mode has changed, for example to standby. Changes to the catalog or the leader
+    // can be frequent, so those only expire a report that has reached a minimum age, as computed
     // below.
     if age >= ROUND_AGE_MAX || round.basis.mode != basis.mode {
         return false;

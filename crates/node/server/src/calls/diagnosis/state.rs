@@ -77,15 +77,15 @@ pub(super) struct Memory {
 /// moment, and the API responses that were computed from them.
 pub(super) struct Round {
     pub made_at: Instant,
-    /// How long it took to collect and evaluate the facts.
+    /// How long this examination of the cluster's health took. A slow one is repeated less often.
     pub took: Duration,
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
-    /// The cached JSON responses for this diagnosis. Each response shows only what its caller may
-    /// see, so the key has two parts. One is the caller's ACL permissions. The other is an
-    /// `Audience`, which describes further limits set by the agent that received the request, such
-    /// as its `block_endpoints` setting.
+    /// The JSON reports on the cluster's problems that have already been built for callers. Each
+    /// report shows only what its caller may see, so the cache key has two parts. One is the
+    /// caller's ACL permissions. The other, `Audience`, describes the agent whose HTTP API the
+    /// caller used, because that agent may hide more through its `block_endpoints` setting.
     pub answers: Mutex<SortedMap<(PermissionsId, Audience), Bytes>>,
 }
 
@@ -101,8 +101,9 @@ pub(super) struct Basis {
     pub mode: Option<Mode>,
 }
 
-/// A cache of the health checks that are failing, are flapping, or report on a proxy. It saves
-/// searching the catalog for every diagnosis while the catalog does not change.
+/// A cache of the health checks that point to a problem: those that are failing or flapping, and
+/// those whose output says that a mesh proxy lacks something. It saves searching the catalog for
+/// every diagnosis while the catalog does not change.
 #[derive(Clone, Default)]
 pub(super) struct NotableChecks {
     /// The index of the catalog at the time when the health checks in `rows` were collected from

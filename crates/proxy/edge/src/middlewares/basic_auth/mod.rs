@@ -184,9 +184,11 @@ fn challenge_header(realm: &str) -> HeaderValue {
 }
 
 impl Hashers {
-    /// Returns the semaphore for `service`, and creates it if necessary. A request acquires it
-    /// before its password is hashed, if the tags of `service` define the request's route. It has a
-    /// single permit, so one service cannot occupy all hashing threads, however many routes it has.
+    /// Returns the semaphore for `service`, and creates it if necessary.
+    ///
+    /// A service can define any number of routes in its tags. Requests on all those routes acquire
+    /// this semaphore before their password is hashed. It has a single permit, so one service
+    /// cannot occupy all hashing threads.
     fn turn_of(&self, service: &str) -> Arc<Semaphore> {
         let mut turns = lock(&self.service_turns);
         if let Some(turn) = turns.get(service).and_then(Weak::upgrade) {

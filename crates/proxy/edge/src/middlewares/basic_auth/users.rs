@@ -86,7 +86,8 @@ impl UserFiles {
             path: path.to_owned(),
             users: ArcSwap::default(),
             due_at: Mutex::new(Some(Duration::ZERO)),
-            // Start as if the file had been empty, so that a failure of the first read is logged.
+            // A read error is logged only if the previous read succeeded. So pretend that an
+            // earlier read found an empty file, or a failure of the first read would not be logged.
             last_text: Mutex::new(Some(String::new())),
         });
         self.0.insert(path.to_owned(), Arc::downgrade(&file));
