@@ -248,20 +248,25 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // We are looking for writes that the datacenter we replicate from has lost, and that only a
-        // third datacenter, `peer`, still has. `peer` has writes that we lack from `epoch`, a
-        // stretch of one cluster's log. If that is the stretch that we are currently replicating,
-        // those writes are not lost. They just have not reached us yet.
+        // An operator wants to send our rows to the datacenter that we replicate from, because that
+        // datacenter has lost writes. Our rows may be outdated if `peer`, a third datacenter, has
+        // received lost writes that we never got.
+        //
+        // Each `epoch` is a part of some cluster's log in which `peer` is ahead of us. Skip the
+        // part that we are still replicating. Its writes are not lost, and have just not reached us
+        // yet.
         if Some(epoch) == current_epoch {
             continue;
         }
-        // The operator wants to write our rows (`chosen`) to the datacenter that we replicate from.
-        // But a third datacenter, `peer`, has writes that we lack. Refuse the operator's request if
-        // those writes may include newer versions of our rows.
+        // The operator wants to send our rows (`chosen`) to the datacenter that we replicate from.
+        // But a third datacenter, `peer`, has writes that we lack. If those writes may have updated
+        // our rows, refuse, so that the operator does not send outdated rows.
         //
-        // If `peer` received the writes by replication, they may concern any row, so refuse. If
-        // `peer` made them itself, refuse only if one of our rows also came from `peer`, during the
-        // same `era` (a period between two snapshot restores).
+        // We assume such an update in two cases:
+        //
+        // - `peer` received the missing writes by replication.
+        // - `peer` made the missing writes itself, and also wrote one of our rows, with no snapshot
+        //   restore or recovery in between. An `Era` is the period between two of those events.
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {
@@ -271,8 +276,10 @@ pub fn check_peer(
     Ok(())
 }
 
-/// Returns true if our version of any row in `chosen` was written during `era`. An era is a period
-/// in the life of one cluster, and ends when that cluster is restored or recovered.
+/// Returns true if any of the local rows listed in `chosen` was last written during `era`, a period
+/// between two restores or recoveries of one cluster. `chosen` lists the rows whose replication
+/// conflicts an operator wants to resolve. If we have missed later writes of that period, those
+/// rows may be outdated.
 fn has_row_from_era(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -289,9 +296,9 @@ fn has_row_from_era(
 /// undo a newer change.
 ///
 /// # Errors
-/// Fails if `source` has already had our version of an object. For example, it may have replicated
-/// that version while it was still a secondary. Since the object differs there, somebody must have
-/// changed or deleted it in `source` afterwards.
+/// Fails if `source` once received our version of an object by replication. That can happen if
+/// `source` was a secondary before it was promoted to primary. Since the object differs in `source`
+/// today, somebody must have changed or deleted it there afterwards.
 pub fn check_source(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -303,12 +310,14 @@ pub fn check_source(
             continue;
         };
         // The operator wants to overwrite the other datacenter's row with ours. `write` identifies
-        // the write that produced our row. If the other datacenter has received that write, its row
-        // normally differs because it was changed afterwards. We refuse to undo that change.
+        // the write that produced our row. If the other datacenter has received that write and its
+        // row differs all the same, somebody has normally changed the row there since. We refuse to
+        // undo that change.
         //
-        // But if its row was also last changed by `write`, there is no later change to undo. The
-        // rows can differ even then, because a snapshot restore can add permissions to a token
-        // without counting as a write.
+        // Allow the overwrite if both rows name `write` as their last change, because there is then
+        // no later change to undo. Such rows can still differ after a snapshot restore. The restore
+        // merges an ACL token that is in use with the snapshot's version of that token, and does
+        // not record the merge as a write.
         let has_same_version = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
@@ -480,13 +489,14 @@ pub fn check_entries(
     let mut adopted = Vec::new();
     for (id, conflict) in context.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
-        // `entries` starts as a clone of our configuration entries. Turn it into what the primary
-        // will have once the conflicts are resolved. That is our version of each entry in `chosen`,
-        // and the primary's version of every other entry.
+        // We want to validate the configuration entries that the primary will have once the
+        // operator has resolved the replication conflicts. For the entries in `chosen`, the
+        // operator has picked our version. For all others, the primary's version stays.
         //
-        // For each conflict, one version is in `entries` and the other is in `conflict.other`.
-        // Normally, `conflict.other` is the primary's version. If replication has overwritten our
-        // entry (`Replaced`), it is our old version.
+        // `entries` starts as a clone of the entries that are stored here. Each conflict saves the
+        // version that is not stored here in `conflict.other`, so swap that version in if it is the
+        // one that wins. It is our own old version if the conflict's kind is `Replaced`, and the
+        // primary's version otherwise.
         let is_chosen = chosen.contains(id);
         let is_other_ours = conflict.kind == ConflictKind::Replaced;
         let takes_other = is_chosen == is_other_ours;
@@ -525,9 +535,9 @@ pub fn for_copy(
 ) -> Vec<Command> {
     let mut changes = Vec::new();
     for (id, conflict) in chosen_conflicts(context, scope, chosen) {
-        // The operator has asked to resolve the replication conflict of the row `id`. Skip the row
-        // if it is a token that this datacenter has revoked in the meantime. The primary still has
-        // that token, so taking the primary's version would make the token valid again.
+        // Leave the conflict unresolved if it is about a login token that we have revoked, but that
+        // the primary has yet to delete. If the operator has chosen to keep the primary's rows,
+        // resolving it would make the revoked token valid again.
         if awaits_primary(context.view.copies(), conflict) {
             continue;
         }

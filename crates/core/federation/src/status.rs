@@ -80,10 +80,10 @@ impl FederationStatus {
         }
 
         let mut scopes: Vec<_> = context.owned_scopes().collect();
-        // `scopes` tells other datacenters which kinds of data a new primary must have. So far, it
-        // includes configuration entries only if the mesh is on. But the primary can store entries
-        // while the mesh is off, and they are not replicated then. Add them to `scopes` in that
-        // case too, so that a datacenter which lacks them is not promoted by mistake.
+        // `scopes` lists the kinds of data that this datacenter uses. A datacenter that has one of
+        // those features turned off reports that as an obstacle to becoming the primary.
+        // `owned_scopes` includes configuration entries only if the mesh is on. But the primary can
+        // store entries while the mesh is off, so list them in that case too.
         if context.is_primary() && context.view.entries().count() > 0 {
             scopes.push(CopyScope::Entries);
         }
@@ -149,11 +149,13 @@ pub(crate) fn related_peers<'a>(
 }
 
 /// When a datacenter is promoted to primary, it announces this in a `Claim`, which other
-/// datacenters pass on. Returns the newest claim from `peers` that we should accept. `supersedes`
-/// filters out the claims that are outdated or that concern another federation.
+/// datacenters pass on. Returns the newest claim from `peers` that is neither outdated nor about
+/// another federation, and that we can trust.
 ///
-/// A claim could be forged. We trust one that our current primary has reported. Any other claim
-/// must contain a hash of the secret of our replication token, or of a token with `acl:write`.
+/// A claim could be forged. We trust one that our current primary has reported. Otherwise, the
+/// claim must prove that its author knows the secret of our replication token, or of a token with
+/// `acl:write`. A genuine author knows such secrets because it has replicated the tokens. The proof
+/// is a hash of the secret together with the claim, so it cannot be copied into another claim.
 pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, status)| {
         let claim = status.claim.as_ref()?;
@@ -184,9 +186,9 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     if accepted.is_some_and(|accepted| rank(claim) <= rank(accepted)) {
         return false;
     }
-    // `claim` announces a new primary, and `claim.former` lists the primaries that it replaces. If
-    // the announcement names our current primary in either role, it concerns our federation, so
-    // accept it.
+    // `claim` announces a new primary. Accept it if the datacenter that we regard as the primary is
+    // either that new primary, or one of the primaries that it replaces (`claim.former`). Both show
+    // that the announcement concerns our federation.
     if claim.primary == context.primary() || claim.former.contains(context.primary()) {
         return true;
     }
@@ -264,14 +266,13 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     claim
 }
 
-/// Adds hashes of ACL token secrets to `claim`, our announcement that we are the new primary. A
-/// datacenter that receives the claim trusts it if it finds the hash of the token that it uses for
-/// replication, or of any token with `acl:write`.
+/// Adds hashes of ACL token secrets to `claim`, our announcement that we are the new primary. An
+/// outsider would not know those secrets, so the hashes show that the announcement is not forged.
 ///
-/// We do not know which tokens the other datacenters use for replication, only that each needs at
-/// least `acl:read`. So we hash every global token that has `acl:read`. At most `PROOFS_MAX` hashes
-/// fit, so our own token comes first, followed by tokens that were explicitly granted the
-/// permissions for replication.
+/// Each receiving datacenter looks for the hash of a token that it trusts, such as the one with
+/// which it replicates. We do not know which token that is, only that replication needs `acl:read`.
+/// So we hash the global tokens that have `acl:read`, up to a limit of `PROOFS_MAX`. This
+/// datacenter's own replication token is included first.
 fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
     let mut candidates: Vec<_> = tokens
@@ -281,9 +282,10 @@ fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
                 && allows(context, row, Resource::Acl.read(""))
         })
         .collect();
-    // Only a limited number of tokens can be hashed into the announcement. Prefer those with the
-    // templated policy `tribune/replication`, since other datacenters most likely replicate with
-    // one of them. The key is negated because `false` sorts first.
+    // `claim` announces that we are the new primary. Another datacenter believes it if it finds a
+    // hash of its own replication token there, but only `PROOFS_MAX` hashes fit. So put the tokens
+    // with the templated policy `tribune/replication` first, since they are the most likely ones to
+    // be used for replication. The key is negated because `false` sorts first.
     candidates.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
     let own_token = context.token();
     let candidate_secrets = candidates.into_iter().map(secret_of);

@@ -37,8 +37,9 @@ pub fn is_needed(context: ServerContext<'_>, caller: &Caller) -> bool {
         return false;
     };
     let is_unknown = context.view.acl().token(secret).is_none();
-    // Do not ask the primary if this secondary was never set up to replicate ACLs
-    // (`has_own_tokens`). The primary's tokens are not valid in such a datacenter.
+    // A secondary asks the primary whether it knows the token. The exception is a secondary that
+    // was never set up to replicate ACLs. It manages its own tokens (`has_own_tokens`), and the
+    // primary's tokens are not valid there.
     is_unknown && !context.is_primary() && !context.has_own_tokens()
 }
 
@@ -71,13 +72,14 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         return Lookup::Done;
     }
 
-    // We have fetched an unknown token from the primary. Whether we can store it depends on how far
-    // our ACL replication (`cursor`) has got. If replication is behind, we may lack the token's
-    // policies. If it is ahead, it may have seen the token's deletion.
+    // We have fetched an unknown token from the primary. Before storing it, the code below checks
+    // that our ACL replication has reached the token's last change, because we might otherwise lack
+    // the token's policies. `cursor` is the position in the primary's log that replication has
+    // reached.
     //
-    // Positions in the primary's log can be compared only if they have the same `epoch`, which
-    // changes with each election or restore. If the epochs differ, wait for replication to catch
-    // up.
+    // Log positions can be compared only if they have the same `epoch`, which changes with each
+    // election or restore. So wait if the cursor and the primary's answer are from different
+    // epochs.
     let answered_at = answer.head.position;
     let Some(cursor) = stream
         .cursor
@@ -94,8 +96,9 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
 
     // A client has presented a token that we do not have, so we fetched it from the primary
     // datacenter. The check above has shown that replication is not simply late in delivering the
-    // token. So if this datacenter replicates all tokens, replication must have removed this one,
-    // for example because it was revoked. Do not bring it back.
+    // token. So if this datacenter replicates all tokens, replication must have removed this one.
+    // For example, the token may have been revoked just after the primary answered us. Do not bring
+    // it back.
     let replicates_all_tokens = !stream.settings.lacks_tokens;
     if replicates_all_tokens || is_id_in_use(context, &id) {
         return Lookup::Done;

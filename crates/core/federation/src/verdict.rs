@@ -25,22 +25,22 @@ use tribune_state::replication::{
 /// whether its writes may overwrite our rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceRelation {
-    /// The normal case: we have no reason to suspect that the datacenter we replicate from has lost
-    /// data or is the wrong cluster. Its new writes may therefore overwrite our rows. We assume
-    /// this in three situations:
+    /// The normal case: the datacenter that we replicate from appears to be the right cluster, so
+    /// its new writes may overwrite our rows. We assume this in three situations:
     ///
-    /// - Both datacenters have received writes from a common cluster.
-    /// - We are replicating for the first time.
-    /// - The other datacenter already has all our rows.
+    /// - It shares some history with us. For example, we have replicated from it before, or both of
+    ///   us have replicated from the same former primary.
+    /// - We are replicating for the first time, so there is no history to compare.
+    /// - It already has all our rows, so following it loses nothing.
     Related,
     /// The datacenter that we replicate from is the same cluster from which our rows came. However,
     /// the rows were replicated by an older version of Tribune, which kept no write history. So we
     /// cannot tell which datacenter's version of a row is newer.
     Unrecorded,
-    /// The datacenter that we replicate from was restored from a snapshot that has no writes in
-    /// common with our data. The rows from that snapshot may be older than ours, so only writes
-    /// made after the restore may overwrite our rows. The `Era` identifies the part of its log that
-    /// follows the restore.
+    /// The datacenter that we replicate from was restored from a snapshot that shares no history
+    /// with our data, such as a snapshot of another cluster. The snapshot's rows may be older than
+    /// ours, so only writes made after the restore may overwrite our rows. Those later writes are
+    /// recognized by carrying this `Era`, an id that changes with each restore.
     RestoredFromElsewhere(Era),
     /// The datacenter that this one replicates from has lost its data, or is a different cluster
     /// than before.
@@ -54,8 +54,8 @@ pub(crate) enum SourceState<'a> {
     /// The source datacenter reports that it has deleted this row. The value identifies the write
     /// that deleted it.
     Deleted(EpochIndex),
-    /// The source datacenter lacks this row, but reports no deletion. It may never have had the
-    /// row.
+    /// The source datacenter lacks this row, but reports no deletion. It has either never had the
+    /// row, or deleted it too long ago to report that. `for_absent_row` works out which.
     Absent,
 }
 
@@ -105,9 +105,10 @@ pub(crate) struct Comparison<'a> {
     /// The intentions that the source datacenter has deleted, except for deletions that this
     /// datacenter has already replicated.
     pub deleted_intentions: SortedSet<&'a IntentionId>,
-    /// True if the other datacenter has sent only the changes since its previous reply, rather than
-    /// all rows. We can then assume that our rows matched its rows as of that previous reply,
-    /// except where a conflict is recorded.
+    /// True if the datacenter that we replicate from has sent only the rows that changed since our
+    /// last replication request, rather than all rows. Our rows were in sync after that request,
+    /// unless we recorded a conflict for them. So a change to a row without a conflict can be
+    /// applied without further checks.
     pub is_incremental: bool,
 }
 
@@ -146,15 +147,17 @@ impl Comparison<'_> {
         if self.is_incremental {
             return true;
         }
-        // `Unrecorded` means that this datacenter replicated its rows while it ran an older version
-        // of Tribune, which kept no write history. Without that history, we cannot tell whether our
-        // row or the other datacenter's is newer. So accept the other datacenter's row, unless that
-        // would bring back a revoked token.
+        // We get here when we compare all our rows with those of the datacenter that we replicate
+        // from. `Unrecorded` means that an older version of Tribune replicated our rows, and did
+        // not record which write produced each of them. So there is no way to detect a conflict.
+        // Simply keep following that datacenter, unless doing so would bring back a revoked token.
         self.relation == SourceRelation::Unrecorded && !self.copies.was_revoked(pair.id)
     }
 
-    /// Returns true if the row exists locally, and the source datacenter has seen the write that
-    /// last changed the local row.
+    /// Returns true if the datacenter that we replicate from has made or received the write that
+    /// produced our version of the row in `pair`. If its row differs from ours all the same, it has
+    /// normally changed or deleted the row since, and we can follow that change. Returns false if
+    /// we do not have the row.
     fn source_has_seen_version(&self, pair: &RowPair<'_>) -> bool {
         pair.copy
             .is_some_and(|copy| self.seen_by_source.knows(pair.id, copy.version.changed))
@@ -171,11 +174,13 @@ impl Comparison<'_> {
     /// with `source_row`, for example in an edit. `source_row` is then the successor of our row, so
     /// we can safely overwrite ours.
     fn supersedes_copy(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // We may overwrite our row if the other datacenter once had the same content and then
-        // replaced it. Tokens need an extra check, because a snapshot restore can add permissions
-        // to a token without changing its version number. If both tokens have the same version
-        // number, the other datacenter's is not a later edit of ours, even though the contents
-        // differ.
+        // We may overwrite our row if the other datacenter once had our version and then replaced
+        // it. Return false if the row is an ACL token and both sides have the same version number,
+        // because the other datacenter's token is then not a later edit of ours.
+        //
+        // The two tokens can differ all the same. Restoring a snapshot can give a token its old
+        // permissions back without changing its version number. Those permissions may have been
+        // revoked on purpose, so they must not spread by replication.
         let is_token = matches!(pair.id, RowId::Acl(AclKind::Token, _));
         let has_same_version = pair
             .copy
@@ -209,20 +214,21 @@ impl Comparison<'_> {
         } else if self.is_new(pair.id, theirs) {
             Verdict::Follow
         } else {
-            // The other datacenter knows our version of the row, but has not written anything
-            // newer. It holds an old version that we already knew. Since it has seen both versions
-            // and kept that one, it must have rejected ours. Accept its version, and save ours in a
-            // conflict record for the operator.
+            // The datacenter that we replicate from has received our version of the row, but still
+            // holds an old version that we already knew. So it must have had a replication conflict
+            // of its own, and kept the old version. Take that version, so that both datacenters
+            // agree, and save ours in a conflict record for the operator.
             Verdict::Overrule
         };
         // `theirs` may be a `service-intentions` entry that still contains intentions which were
         // deleted in this datacenter. Normally we remove those, so that they do not come back.
         //
-        // The exception is an entry that was edited in the other datacenter after we reported a
-        // conflict for it. We assume that the operator made the edit to resolve the conflict, so it
-        // may bring back intentions. We recognize this case by an incremental update that does not
-        // build on our version. Incremental updates reach this function only for rows with a
-        // reported conflict.
+        // But an operator can resolve a reported conflict by editing the entry in the other
+        // datacenter, and may want those intentions back. So leave them in if both of these hold:
+        //
+        // - `is_incremental`: the other datacenter has sent only the rows that just changed. Such a
+        //   row gets here only if it has a reported conflict, so the edit came after the report.
+        // - `!is_later`: the edit was not made on top of our version of the entry.
         let applies_local_deletions = is_later || !self.is_incremental;
         self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
     }
@@ -232,9 +238,11 @@ impl Comparison<'_> {
     ///
     /// `verdict` says whether our `service-intentions` entry or the other datacenter's wins as a
     /// whole. The winning entry may still contain an intention that one of the two has deleted, so
-    /// this function removes it. Pass false for `applies_local_deletions` to apply only the other
-    /// datacenter's deletions. That is meant for an entry which an operator has written to resolve
-    /// a conflict.
+    /// this function removes it.
+    ///
+    /// Pass false for `applies_local_deletions` if an operator has written the other datacenter's
+    /// entry to resolve a conflict. The operator's choice of intentions then overrides our earlier
+    /// deletions.
     fn adjust_for_deletions_on_both_sides(
         &self,
         pair: &RowPair<'_>,
@@ -259,11 +267,13 @@ impl Comparison<'_> {
                     &intention_id(source_entry, caller, peer),
                 )
         };
-        // `chosen_entry` is the version of the `service-intentions` entry that has won the
-        // comparison. Remove from it the intentions that either datacenter has deleted. A `deny`
-        // intention is never removed, because that could grant access. Nor is an intention that the
-        // deleting datacenter has since created again. To detect that, each step is given that
-        // datacenter's current entry.
+        // Our `service-intentions` entry differs from the other datacenter's, and `chosen_entry` is
+        // the version that we are about to store. Remove from it the intentions that the other
+        // datacenter has deleted, and then those that we have deleted.
+        //
+        // Both calls leave `deny` intentions in place, because dropping one could grant access.
+        // They also leave an intention that the deleting datacenter has since created again, which
+        // they find in `source_entry` and `copy_entry`.
         let remaining = chosen_entry
             .and_then(|entry| self.without_source_deletions(entry, Some(source_entry)))
             .and_then(|entry| merge::without_deleted(&entry, copy_entry, &was_deleted_here));
@@ -299,9 +309,9 @@ impl Comparison<'_> {
         // other datacenter's intentions only if it allows less traffic than ours.
         //
         // Once we have reported a conflict for the entry, an operator can resolve it by editing the
-        // entry in the other datacenter. So from then on, we apply all edits made there. That
-        // requires `is_trusted`, which means that the edit does not come from an unrelated cluster
-        // or snapshot.
+        // entry in the other datacenter. So from then on, we apply the edits made there, even those
+        // that allow more traffic. An edit that comes from an unrelated cluster (`!is_trusted`)
+        // does not count as the operator's decision.
         if let Some(source_entry) = intentions_entry(Some(source_row)) {
             let versions = Versions {
                 copy: intentions_entry(pair.copy),
@@ -322,8 +332,9 @@ impl Comparison<'_> {
         if !is_trusted {
             return Verdict::Keep;
         }
-        // The other datacenter has an ACL row that we may have deleted. Do not store it, because
-        // that could restore access that was revoked.
+        // The other datacenter has an ACL row that we lack. We keep no complete record of our
+        // deletions, but `may_revive_row` says that we may have deleted this row on purpose. Do not
+        // store it, because that could restore access that was revoked.
         if is_acl_row(pair.id) && may_revive_row {
             return Verdict::Keep;
         }
@@ -347,17 +358,18 @@ impl Comparison<'_> {
         }
 
         // The other datacenter reports that it has deleted a row that we still have. Check whether
-        // we are hearing of that deletion for the first time. If not, the row has outlived the
-        // deletion because some datacenter decided to keep it. The code below is then more careful
-        // about discarding the row.
+        // we are hearing of that deletion for the first time. If not, the row has survived the
+        // deletion once already, for example because the deletion conflicted with an edit. The code
+        // below then either keeps the row, or treats its removal as a conflict.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
-            // The other datacenter has deleted an ACL row that we have. Always delete it here too,
-            // because the deletion may be meant to revoke access.
+            // The other datacenter has deleted an ACL row that we have. Delete it here too, because
+            // the deletion may be meant to revoke access.
             //
-            // We may have known of the deletion already, for example if we got the row from a third
-            // datacenter that kept it despite the deletion. In that case, also save our row for the
-            // operator to review (`Overrule`).
+            // If the deletion is not news to us, our row has survived it once already. For example,
+            // we may have replicated the row from a third datacenter that decided to keep it.
+            // Somebody may then still want the row, so `Overrule` also saves a backup for the
+            // operator to review.
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -382,11 +394,11 @@ impl Comparison<'_> {
     fn for_absent_row(&self, pair: &RowPair<'_>) -> Verdict {
         if self.source_has_seen_version(pair) {
             // The other datacenter once had our version of the row, and does not have the row any
-            // more. So delete the row here too.
+            // more. So delete the row here too. Both verdicts below do that.
             //
             // If we have reported a conflict for the row, an operator has yet to decide whether to
-            // keep it in this datacenter. The row must not vanish before that decision, so also
-            // save it for the operator to review (`Overrule`).
+            // keep the row. `Overrule` therefore saves a backup of it in the conflict record, from
+            // which the operator can bring it back.
             return if pair.open_conflict.is_some() {
                 Verdict::Overrule
             } else {
@@ -402,8 +414,9 @@ impl Comparison<'_> {
         }
 
         // The other datacenter had this row when we recorded a conflict for it, but lacks it now.
-        // It has either deleted the row, or lost it in a restore. A restore would also have removed
-        // the row's last write from its version vector, so check for that write.
+        // It has either deleted the row, or lost it by restoring an older snapshot. To tell which,
+        // look in that datacenter's record of the writes that it has seen (`seen_by_source`). After
+        // a deletion, the row's last write is still listed there. After a restore, it is not.
         let has_deleted_conflicting_row = previous_source_row(pair)
             .is_some_and(|row| self.seen_by_source.knows(pair.id, row.version.changed));
         if has_deleted_conflicting_row {
@@ -416,9 +429,13 @@ impl Comparison<'_> {
     /// we replicate from deleted it. Most rows are either kept or deleted as a whole. For a
     /// `service-intentions` entry, the decision is made for each intention.
     fn for_conflicting_deletion(&self, pair: &RowPair<'_>) -> Verdict {
-        // The other datacenter has deleted this row, but our version has changes that it never
-        // received. If a conflict was already reported for the row, assume that the operator
-        // deleted the row there to resolve the conflict. We then apply the deletion here too.
+        // The datacenter that we replicate from has deleted this row, but our version has changes
+        // that it never received. Normally we keep our changes and report a conflict.
+        //
+        // If a conflict was already reported, assume that the operator deleted the row to resolve
+        // it, and apply the deletion here too. Do not assume that if that datacenter has lost its
+        // data or is a different cluster (`Foreign`), since the row may then be missing by
+        // accident.
         let is_operator_decision =
             pair.open_conflict.is_some() && self.relation != SourceRelation::Foreign;
 
@@ -444,13 +461,16 @@ impl Comparison<'_> {
         Verdict::Merge(merge::only_denies(copy_entry))
     }
 
-    /// Returns true if an ACL row or a configuration entry is missing in this datacenter, and may
-    /// have been deleted here rather than not yet replicated.
+    /// Returns true if the row is missing in this datacenter, and we may have deleted it on
+    /// purpose. The caller then avoids recreating the row from `source_row`, the other datacenter's
+    /// version.
+    ///
+    /// We keep no complete record of our deletions, so this is an inference. For example, if we
+    /// have received the write that created the row, we probably had the row once.
     fn may_have_deleted(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // When this function returns true, the caller avoids recreating a row that this datacenter
-        // may have deleted on purpose. KV entries do not need that protection, because they grant
-        // no permissions. So return false for them: a key that only the other datacenter has is
-        // simply replicated.
+        // Return false for a KV entry, so that the caller replicates a key that we lack even if we
+        // may have deleted it. Unlike an ACL row or a configuration entry, a key that comes back
+        // cannot restore access that was revoked.
         if pair.copy.is_some() || matches!(pair.id, RowId::Key(_)) {
             return false;
         }
@@ -469,11 +489,13 @@ impl Comparison<'_> {
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
-        // Normally, the other datacenter's version vector shows whether it has applied our deletion
-        // of the intention. But a datacenter can receive a write and reject it, to keep a
-        // conflicting edit of its own. The vector then includes the write all the same.
-        // `is_other_branch` returns true if that may have happened to this entry. In that case,
-        // assume that none of our deletions were applied.
+        // We may have deleted `intention`, and must find out whether the other datacenter has
+        // missed that deletion. Normally, we check whether the deletion is in that datacenter's
+        // record of the writes that it has received (`seen_by_source`).
+        //
+        // But that record also lists writes that the datacenter has rejected, to keep a conflicting
+        // edit of its own. `is_other_branch` returns true if it may have rejected a write to
+        // `source_row`. The record then proves nothing, so count the deletion as missed.
         if is_other_branch(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {
@@ -483,7 +505,8 @@ impl Comparison<'_> {
     }
 
     /// We have a `service-intentions` entry that the datacenter we replicate from lacks. `verdict`
-    /// says how much of our entry we keep.
+    /// may keep some or all of our entry, for example because it has edits that the other
+    /// datacenter never received.
     ///
     /// The other datacenter may once have had the entry, and it reports which intentions it has
     /// deleted. This function removes those intentions from what we keep, and returns the adjusted
@@ -537,12 +560,13 @@ fn previous_source_row<'a>(pair: &RowPair<'a>) -> Option<&'a VersionedRow> {
     pair.open_conflict?.other.as_ref()
 }
 
-/// Returns true if the other datacenter has changed only the name or the description of an ACL row,
-/// and the row's permissions still differ from those of our version, `copy`.
+/// When an ACL row differs between two datacenters, we report a `conflict`. An operator can resolve
+/// it by writing the desired content in the datacenter that we replicate from, so we normally
+/// accept the next version from there (`source_row`). But an operator who merely renames the row
+/// has not chosen between the two sets of permissions.
 ///
-/// `conflict` records that the row differs between the datacenters, and holds the other
-/// datacenter's row from before the edit. An edit normally counts as the operator's way of
-/// resolving the conflict, but a mere change of name or description does not.
+/// Returns true in that case: `source_row` changes only the name or the description of the version
+/// saved in `conflict`, and its permissions still differ from those of our version, `copy`.
 fn only_relabels(
     conflict: &Conflict,
     source_row: &VersionedRow,

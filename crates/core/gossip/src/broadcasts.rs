@@ -50,9 +50,10 @@ pub(crate) enum Topic {
     Intent,
     /// A user event or a serf query.
     EventOrQuery,
-    /// A node is alive, as learned from the reply in a push/pull exchange. This is rarely news to
-    /// the rest of the pool, so the message is retransmitted fewer times. Such a message replaces
-    /// any [`Topic::Liveness`] message about the same node, and vice versa.
+    /// A node is alive, as learned from the member list that another node has sent in reply to our
+    /// push/pull request. That other node has probably spread the news already. So the message is
+    /// retransmitted fewer times, just for any members that missed it. Such a message replaces any
+    /// [`Topic::Liveness`] message about the same node, and vice versa.
     OldLiveness,
 }
 
@@ -152,9 +153,10 @@ impl Broadcasts {
                 selected.push(position);
                 search_from = Bound::Excluded(position);
             } else {
-                // Jump past the messages that are too long. Among those with the same topic and
-                // send count, longer and newer ones sort first. So this key precedes exactly those
-                // that have at most `bytes_max` bytes.
+                // This message is too long for the space left in the packet, so skip ahead to one
+                // that fits. Among messages with the same topic and send count, the queue has
+                // longer ones first, and then newer ones. `first_that_fits` therefore sorts just
+                // before the first of them that has at most `bytes_max` bytes.
                 let first_that_fits = Position {
                     bytes: Reverse(bytes_max),
                     id: Reverse(u64::MAX),

@@ -35,8 +35,9 @@ pub struct AllowedNetworks {
     pub setting: &'static str,
 }
 
-/// Rules that the tags of the nodes must satisfy when two pools are joined. A node that lacks a tag
-/// always satisfies the rule for that tag.
+/// Rules that keep a node from joining the wrong gossip pool. During a join, two nodes exchange
+/// their member lists, and the join fails if the members' tags break one of these rules. A node
+/// that lacks a tag always satisfies the rule for that tag.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TagRules {
     /// A tag that must have the same value on all nodes, such as the name of the datacenter.
@@ -63,8 +64,9 @@ pub struct Timing {
     /// How often this node probes another node. Together with `suspicion_mult`, this decides how
     /// soon a failure is detected: within 3 s in a small pool. Default: 500 ms (memberlist: 1 s).
     pub probe_interval: Duration,
-    /// How long a probe waits for an ack before it asks other nodes to probe the target too.
-    /// Default: 200 ms (memberlist: 500 ms), which leaves them time before the interval ends.
+    /// How long a probe waits for an ack before it asks other nodes to probe the target too. It
+    /// must leave those nodes time to answer before `probe_interval` ends. Default: 200 ms
+    /// (memberlist: 500 ms).
     pub probe_timeout: Duration,
     /// How many other nodes are asked to probe a target that has not answered in time.
     pub indirect_probes: usize,

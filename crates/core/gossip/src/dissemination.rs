@@ -37,8 +37,9 @@ pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
     }
 }
 
-/// Sends queued broadcasts in dedicated packets, rather than piggybacked on probes. Only the
-/// message categories up to and including `last_topic`, in the order of `Topic`, are sent.
+/// Sends queued broadcasts in dedicated packets, rather than piggybacked on probes. Broadcasts
+/// whose `Topic` is declared after `last_topic` are left out. The caller uses this to avoid wasting
+/// user events on a node that has left the pool.
 fn send_broadcasts(state: &mut State, to: SocketAddr, last_topic: Topic) {
     let capacity = packet_capacity(state);
     let mut parts = Vec::new();
@@ -141,8 +142,10 @@ fn take_broadcasts(state: &mut State, free_bytes: usize, last_topic: Topic) -> V
     // The number of decimal digits in the pool size stands in for its base-10 logarithm.
     let digits = (other_nodes + 1).ilog10() + 1;
     let multiplier = state.timing.retransmit_mult;
-    // As in memberlist, a broadcast is sent `multiplier * digits` times. In a small pool, that is
-    // raised to one send for each other node, up to `2 * multiplier` sends.
+    // Compute how often each broadcast is sent. As in memberlist, that is `multiplier` times the
+    // logarithm of the pool size. In a small pool, this can be fewer sends than there are nodes to
+    // reach. So allow at least one send for each other node, as long as that is no more than `2 *
+    // multiplier`.
     let sends_max = (multiplier * digits).max(other_nodes.min(2 * multiplier));
     state.broadcasts.take(free_bytes, last_topic, |topic| {
         // An `OldLiveness` message says that a node is alive, which we learned in a push/pull

@@ -99,8 +99,8 @@ pub(crate) fn check_conflict(state: &mut State, conflict: Conflict) {
     }
 }
 
-/// Returns the name conflicts (two addresses that claim one node name) for which this node is still
-/// waiting for the reply to a ping.
+/// Returns the name conflicts that this node is still checking. When two addresses claim one node
+/// name, this node pings them to find out whether a node is really running at both.
 fn open_conflicts(state: &State) -> impl Iterator<Item = &Conflict> {
     state
         .exchanges
@@ -527,8 +527,9 @@ fn check_unique_tag(
 /// our address from before a restart, or belong to a different node with the same name.
 ///
 /// We announce ourselves with a higher incarnation than the listed one. The other members accept
-/// our address once they see that nothing answers at the listed address. Until then they ignore us,
-/// so we warn the caller of the pool with `Effect::NameHolder`.
+/// our address once they see that nothing answers at the listed address. As long as a node does
+/// answer there, they ignore us. We emit `Effect::NameHolder`, so that the agent can warn about
+/// that.
 fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
     let own_entry = reply
         .nodes
@@ -563,9 +564,11 @@ fn partner_of(state: &State, sent: &PushPull<'_>) -> Option<NodeName> {
     sent.nodes.first().map(|entry| entry.node.node.into())
 }
 
-/// Merges another node's state into this node's state. Live nodes that this node did not know are
-/// broadcast with `priority`. Callers pass a low priority if the rest of the pool
-/// probably knows those nodes already.
+/// Merges the member list from a push/pull message into this node's state. News of live nodes is
+/// broadcast under the topic `priority`, which determines how early and how often it is sent.
+///
+/// For the reply to our own request, pass `Topic::OldLiveness`, a low priority. The replying node
+/// has probably spread that news already.
 fn merge(state: &mut State, other: &PushPull<'_>, priority: Topic) -> Result<(), WireError> {
     let user_state = match other.user_state {
         // A node that runs memberlist without serf sends no user state.
@@ -629,8 +632,9 @@ pub(crate) fn first_push_pull(state: &mut State) -> Duration {
     Duration::from_millis(u64::try_from(delay_ms).unwrap_or(u64::MAX))
 }
 
-/// The delay between a join and the next push/pull exchange. It is short, because when many nodes
-/// join at once, one of them may miss the broadcast about another.
+/// The delay between a join and the next push/pull exchange. When many nodes join at once, one of
+/// them may miss the broadcast about another. The exchange fills such gaps, so it should follow
+/// soon.
 const COMPARE_AFTER_JOIN: Duration = Duration::from_secs(2);
 /// The maximum number of addresses that one join contacts. They are all contacted at once, and each
 /// sends back a whole member list, so this limits the memory that a join needs.

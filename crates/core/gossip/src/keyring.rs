@@ -92,8 +92,9 @@ impl Keyring {
     /// Returns the keys that the keyring would contain after `action`, without changing it.
     ///
     /// # Errors
-    /// Fails if the keyring is empty, if this node is configured to send or accept unencrypted
-    /// messages, or if the action is not possible with this key.
+    /// Fails if the keyring is empty, or if the action is not possible with this key. Also fails if
+    /// this node is configured to send or accept unencrypted messages, because keyring messages
+    /// contain keys, and must not travel in plain text.
     pub fn keys_after(&self, action: KeyAction, key: &[u8]) -> Result<Vec<GossipKey>, KeyError> {
         if self.keys.is_empty() {
             return Err(match action {

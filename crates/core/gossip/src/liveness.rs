@@ -216,9 +216,10 @@ fn count_witnesses(state: &State, suspect_name: &str, suspicion: &Suspicion) -> 
         .count()
 }
 
-/// Recomputes the deadlines of all suspicions after the number of live nodes has changed. A
-/// deadline depends on how many live nodes could still confirm the suspicion. Only a few
-/// confirmations count, so nothing changes as long as many nodes are alive.
+/// Recomputes when each suspected node is declared dead, after the number of live nodes has
+/// changed. A suspicion's timeout shrinks as other nodes confirm it. In a small pool, there may be
+/// too few live nodes to send the usual number of confirmations, so the timeout also depends on
+/// their number.
 fn reschedule_suspicions(state: &mut State) {
     if !state.timers.has_suspicion() {
         return;
@@ -358,8 +359,8 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
         return announce(state);
     }
     // If another node says that we are suspect or dead, we have probably been too slow to answer
-    // its probes. That does not apply if the message names us as its sender. We must then have sent
-    // it ourselves before a restart, for example when leaving the pool.
+    // its probes, so record that. Skip this if the message names us as its sender. We must then
+    // have sent it ourselves before a restart, for example when leaving the pool.
     if *accusation.from != *state.local.name {
         // This node was accused, so it may be slow. Raise its Lifeguard awareness score, which
         // gives its own probes more time.
@@ -419,9 +420,10 @@ pub(crate) fn is_alive(node: &Node) -> bool {
     node.state == NodeState::Alive
 }
 
-/// The accuser's name in the dead message with which a server pretends to have failed. The server
-/// does so to make Consul's agents remove it from their server lists (see `leave::urgent`).
-/// Tribune's agents ignore dead messages with this accuser.
+/// The sender's name in a dead message with which a server only pretends to have failed. A server
+/// does that during a migration back to Consul, because Consul's agents stop using a server only
+/// when it fails (see `leave::urgent`). Tribune's agents recognize this name and ignore the
+/// message.
 pub(crate) const ABSENCE: &str = "tribune:absence";
 /// How many times a suspect is probed just before it is declared dead. One probe is not enough,
 /// because either the ping or its ack can be lost.

@@ -413,8 +413,10 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     // one by broadcasting another, without end.
     if *intent.node == *state.local.name && state.local.stage.is_member() {
         // This join message is about us, but we did not send it. Another node sends one on our
-        // behalf when it thinks that some members still have us marked as left. Broadcast a newer
-        // join message ourselves, to override any leave message about us that is still circulating.
+        // behalf when it thinks that some members still have us marked as left. Treat that as a
+        // hint, and broadcast a fresh join message of our own instead of passing this one on. Ours
+        // has a later Lamport time, so it also overrides the leave messages that we have seen
+        // since.
         spread_join_intent(state);
         return false;
     }
@@ -461,9 +463,12 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
             continue;
         }
         let is_present = state.nodes.get(node).is_some_and(|node| !node.is_gone());
-        // The sender lists this member as left. Ignore that if the member is still running, or is
-        // unknown here. If an unknown member appears later, it has rejoined, and a stored leave
-        // intent would wrongly mark it as leaving.
+        // The sender lists this member as left. Ignore that if our own failure detector still
+        // considers the member present.
+        //
+        // Also ignore it if we have never heard of the member. We would have to save the leave
+        // intent for later, and it would wrongly mark the member as leaving if the member ever came
+        // back.
         if is_present || !state.members.listed.contains_key(node) {
             continue;
         }

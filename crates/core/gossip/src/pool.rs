@@ -50,8 +50,8 @@ pub enum Input {
         from: SocketAddr,
         bytes: Vec<u8>,
     },
-    /// A whole message on a TCP connection that another node opened. [`Effect::Answer`] follows in
-    /// the same step.
+    /// A whole message on a TCP connection that another node opened. The same call of `Pool::step`
+    /// returns the pool's reply in an [`Effect::Answer`].
     Request {
         from: SocketAddr,
         bytes: Vec<u8>,
@@ -344,8 +344,9 @@ fn force_leave(state: &mut State, name: &str, prune: bool) {
 
 /// Replaces this node's tags.
 ///
-/// A server sometimes announces itself as dead for a moment, so that Consul's agents drop it from
-/// their server lists. Tags that are set during that `absence` take effect when it rejoins.
+/// During a migration back to Consul, a server briefly pretends to have failed, so that Consul's
+/// agents stop using it. Announcing new tags would end that pretence too early. So while `absence`
+/// is set, the tags are saved, and announced when the server rejoins.
 fn set_tags(state: &mut State, tags: Tags) {
     if let Some(absence) = &mut state.local.absence {
         absence.tags = tags;

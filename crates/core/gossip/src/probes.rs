@@ -129,9 +129,9 @@ pub(crate) fn on_end(state: &mut State) {
     // Add 1 in total, rather than 1 for each missing nack. The nacks of Consul's agents arrive only
     // after our probe has ended, so counting each one would raise the score far too quickly.
     let has_all_nacks = probe.nacks >= probe.nacks_expected;
-    // Also raise the score of our own slowness if we asked no other node for a nack. We then have
-    // no evidence that the probe failed because of its target, rather than because of our own
-    // network.
+    // Raise our Lifeguard awareness score, which gives later probes more time, if a nack is missing
+    // or if we asked no node for one. In both cases, we have no evidence that the probe failed
+    // because of its target, rather than because of our own network.
     if probe.nacks_expected == 0 || !has_all_nacks {
         state.change_awareness(1);
     }

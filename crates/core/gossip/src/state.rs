@@ -68,9 +68,9 @@ pub(crate) struct Local {
     pub name_holder: Option<SocketAddr>,
     /// `Some` while this server is pretending to have failed.
     ///
-    /// Consul's agents remove a server from their server lists only when it fails. So a server that
-    /// should not be used by them any more briefly announces that it is dead, and then rejoins with
-    /// new tags.
+    /// During a migration back to Consul, Consul's agents must stop using this server, but they
+    /// drop a server only when it fails. So the server briefly announces that it is dead, and then
+    /// rejoins with tags that do not mark it as a server.
     pub absence: Option<FeignedFailure>,
 }
 
@@ -172,13 +172,14 @@ impl Local {
     }
 }
 
-/// A short period in which this node pretends to have failed, so that Consul's agents remove it
-/// from their server lists. The node does not refute accusations during that time.
+/// A short period in which this server pretends to have failed, and does not refute accusations. It
+/// does so during a migration back to Consul, because Consul's agents stop using a server only when
+/// it fails.
 #[derive(Debug)]
 pub(crate) struct FeignedFailure {
-    /// The new gossip tags that this node announces when it stops pretending to be dead. A server
-    /// pretends that for a moment when Consul's agents should stop using it, because they drop a
-    /// server only when it fails.
+    /// The gossip tags with which this node rejoins after pretending to have failed. They do not
+    /// mark it as a server, so that Consul's agents, which dropped it when it seemed to fail, do
+    /// not start using it again.
     pub tags: Tags,
     /// How many more dead messages this node will send about itself before it announces that it is
     /// alive again. It sends several because UDP packets can be lost.
@@ -278,7 +279,7 @@ pub(crate) struct Join {
 /// The reason why this node has opened a TCP exchange.
 #[derive(Debug)]
 pub(crate) enum Purpose {
-    /// The exchange joins the pool through the node at this address.
+    /// This node wants to join the pool, and sends a push/pull request to the node at this address.
     Join(JoinId, SocketAddr),
     /// The two nodes send each other their full state (push/pull), to repair differences.
     Compare,

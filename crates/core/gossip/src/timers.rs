@@ -21,7 +21,8 @@ pub(crate) enum Timer {
     /// A node that was probed on behalf of another node has not answered in time. The number is
     /// the sequence number of the ping.
     ForwardedProbe(u32),
-    /// A suspected node is due for one of its final probes, or for being declared dead.
+    /// A suspected node is due to be declared dead, or to get one of the few pings that give it a
+    /// last chance just before that.
     Suspicion(NodeName),
     /// The next round of gossip messages is due.
     Gossip,

@@ -126,11 +126,13 @@ pub fn check_new_key(
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let stored_trust = context.view.trust();
-    // Find out whether datacenters that have only older roots can verify an intermediate signed by
-    // the primary's active root. They cannot if that root was created when a secondary was promoted
-    // to primary, which we can tell from the root's certificate. The primary's report gives only
-    // the root's id, so look for the certificate among our stored roots. If we do not have it,
-    // assume the worst.
+    // Some datacenters may not have the primary's active root yet. After an ordinary rotation, they
+    // can still verify an intermediate under that root, because the previous root has cross-signed
+    // it. A root that was created when a secondary was promoted to primary has no cross-signature
+    // that permits intermediates.
+    //
+    // The root's certificate shows which kind it is. The primary's report gives only the root's id,
+    // so look for the certificate among our stored roots. If we do not have it, assume the worst.
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
@@ -149,12 +151,14 @@ pub fn check_new_key(
 /// Returns the certificate chain with which this secondary datacenter may continue to sign, or
 /// `None` if it needs a new intermediate certificate from the primary.
 ///
-/// A new primary root normally calls for a new intermediate. But when another secondary is promoted
-/// to primary, it creates a root whose intermediates can be verified only by datacenters that
-/// already have that root. In that case we keep our old chain, if it is still trusted, until the
-/// root has had time to spread. That means waiting for half the lifetime of a service certificate,
-/// and for as long as `is_awaited` is true. Pass true for `is_awaited` if some datacenter may not
-/// have received the root yet.
+/// A new primary root normally calls for a new intermediate at once. Datacenters that lack the new
+/// root can verify that intermediate through a cross-signature by the old root. But a root that was
+/// created when a secondary was promoted to primary has no cross-signature that permits
+/// intermediates.
+///
+/// In that case we keep our old chain, if it is still trusted, so that the new root has time to
+/// spread. We wait for a fixed time (half the lifetime of a service certificate), and then for as
+/// long as `is_awaited` is true. Pass true if some datacenter may not have received the root yet.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,
@@ -193,9 +197,10 @@ pub fn reusable_chain(
     let half_leaf_life_s = (context.service_life / 2).as_secs().cast_signed();
     let is_new = age_s < half_leaf_life_s;
     let must_wait = is_from_promotion(context, primary_root) && (is_new || is_awaited);
-    // We can keep signing with our old intermediate certificate only if its chain still leads to a
-    // trusted root. So check that one of the primary's current roots has signed a certificate in
-    // `chain`.
+    // The primary has a new root, and this secondary would like to keep signing with the
+    // intermediate certificate that it already has. That works only if `chain`, the intermediate's
+    // chain, still leads to a trusted root. So check that one of the primary's current roots has
+    // signed a certificate in `chain`.
     let is_old_chain_trusted = chain
         .iter()
         .any(|pem| issuer(context, pem, primary_trust).is_some());
@@ -237,8 +242,9 @@ pub fn chain_for_intermediate(
     chain
 }
 
-/// Returns the id of the root on which a newly signed service certificate depends. This is the
-/// first trusted root that is found by walking up the certificate's chain.
+/// Returns the id of the CA root that must stay trusted so that a service certificate signed now
+/// can be verified. After a rotation, cross-signatures can link the certificate's chain to several
+/// roots. This returns the trusted root that is nearest to the certificate.
 pub(crate) fn signing_root(context: CaContext<'_>) -> Option<String> {
     let trust = context.view.trust();
     let nearest = signing_chain(context)
@@ -273,10 +279,11 @@ fn issuer<'a>(context: CaContext<'_>, pem: &str, trust: &'a Trust) -> Option<&'a
 
 /// Returns true if `root` was created by a secondary datacenter when it was promoted to primary.
 ///
-/// Such a root reuses the name and key of that datacenter's former intermediate certificate. This
-/// lets a peer that trusts only earlier roots verify new leaf certificates through the former
-/// intermediate. But that intermediate may sign only leaves. So the root should not issue
-/// intermediates until all peers have received the root itself.
+/// Such a root reuses the name and key of that datacenter's former intermediate certificate. A peer
+/// that trusts only earlier roots verifies the new root's signatures through that former
+/// intermediate. But the intermediate's path length limit forbids further CA certificates below it,
+/// so the peer would reject any intermediate that the new root issues. The root should therefore
+/// issue none until all peers have received the root itself.
 fn is_from_promotion(context: CaContext<'_>, root: &PublicCaRoot) -> bool {
     let facts = context.reader.read(&root.root_cert);
     facts.is_some_and(|facts| facts.subject.starts_with(INTERMEDIATE_NAME_START))

@@ -111,10 +111,12 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
 /// This is the state of that task. It lives only in memory, and starts empty after an election.
 #[derive(Debug, Default)]
 pub struct Enrollment {
-    /// The CA keeps a list of the other datacenters in the Raft state. This set holds the names
-    /// that this leader has seen in that list. If one of those names later disappears from the
-    /// list, an operator must have removed it. The leader then adds the name again only if that
-    /// datacenter is alive in WAN gossip.
+    /// The datacenters that this leader has seen in the CA's list. The CA lists all datacenters of
+    /// the WAN pool, so that it does not retire a root that one of them needs, and the leader
+    /// normally adds any that are missing.
+    ///
+    /// If a name in this set is missing from the list, an operator must have removed it. The leader
+    /// then adds it again only if that datacenter is alive in WAN gossip.
     enrolled: BTreeSet<String>,
 }
 
@@ -160,12 +162,12 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     let mut commands = Vec::new();
     for (name, report) in reports {
         let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
-        // Record that the remote datacenter `name` has received our active root, unless its report
-        // shows that it still uses a different root.
+        // Record that the remote datacenter `name` has received our active root, unless the
+        // `report` that it has sent shows that it still uses a different root.
         //
-        // A datacenter outside our mesh is also recorded as having the root, because `lags_behind`
-        // returns false for it. It never verifies our certificates, and waiting for it would block
-        // root rotations forever.
+        // A datacenter that has the mesh disabled, or runs a separate mesh, is also recorded as
+        // having the root, because `lags_behind` returns false for it. It never verifies our
+        // certificates, and waiting for it would block root rotations forever.
         if !is_recorded && !report.lags_behind(&own_report) {
             commands.push(put_datacenter(name, own_report.active.clone()));
         }

@@ -19,25 +19,32 @@ use tribune_state::mesh_ca::{LeafKind, LedgerChange, RootUse};
 use crate::context::made_at_s;
 use crate::{CaContext, chains, change_ledger};
 
-/// The leader counts down, in steps, how long each CA root must stay trusted. This is the longest
-/// step. Each step is written to Raft, so an election loses no more progress than this.
+/// The Raft state stores how much longer each CA root must stay trusted. It stores no deadline,
+/// because a wrong wall clock could end that early. The leader measures the time that passes, and
+/// subtracts it at least this often. A new leader starts measuring afresh, so an election prolongs
+/// the countdown by at most this much.
 const STEP_MS_MAX: u64 = 3_600_000;
-/// The Raft state stores how much longer each replaced CA root must stay trusted. The leader lowers
-/// that time in steps, each of which subtracts up to a third of what remains. To reach zero, the
-/// last step subtracts all that remains. It is taken once at most this many milliseconds are left.
+/// The Raft state stores how much longer each replaced CA root must stay trusted, and the leader
+/// counts that time down with occasional writes. Each write normally subtracts only a fraction of
+/// what remains, which would never reach zero. So once at most this many milliseconds are left, the
+/// next write subtracts them all.
 const LAST_STEP_MS: u64 = 3000;
 
 // The next three constants depend on each other. For each CA root, the Raft state stores how much
-// longer the root must stay trusted. The leader counts that time down with occasional writes, each
-// of which subtracts up to a third of it.
+// longer the root must stay trusted. It stores no deadline, because a wrong wall clock could end
+// that early. The leader counts the time down with occasional writes, each of which subtracts up to
+// a third of the remaining time.
 //
 // Such a write may come just after a server has signed a certificate, and the two thirds that
 // remain must still cover the certificate's lifetime. So before a server signs, it makes sure that
 // the stored time is at least 1.5 lifetimes, and raises it if necessary.
 
-/// Before a server signs a certificate, the stored time for which the CA root stays trusted must be
-/// at least 1.5 times the certificate's lifetime. The margin is needed because the leader may
-/// subtract a third of that time at any moment. This constant expresses 1.5 as a number of halves.
+/// The Raft state stores how much longer each CA root must stay trusted. Before a server signs a
+/// certificate, that time must be at least 1.5 times the certificate's lifetime. This constant
+/// expresses 1.5 as a number of halves.
+///
+/// The margin is needed because the leader subtracts elapsed time only occasionally, up to a third
+/// of the stored time at once. Its next write may come just after the signing.
 const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
 /// The Raft state stores how much longer each CA root must stay trusted. As time passes, the leader
 /// lowers that value with occasional writes. Each write subtracts at most `1 / STEP_DIVISOR` of the
@@ -109,11 +116,12 @@ impl Countdown {
             }
         }
 
-        // `holds_ms` says how much longer each CA root must stay trusted. It stores remaining times
-        // rather than deadlines, so that a wrong wall clock cannot end them early. `self.timers`
-        // measures how long each value has been unchanged, so that the leader knows how much to
-        // subtract. Drop the timer of a value that has changed. A new one is started below if
-        // needed.
+        // `holds_ms` says how much longer each CA root must stay trusted. The leader lowers each
+        // value now and then, by time that it has measured with a timer in `self.timers`.
+        //
+        // Drop the timer of a value that has changed since the timer started. The new value counts
+        // from the moment of the change, so subtracting time from before that would end the trust
+        // too early. A new timer is started below if needed.
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
@@ -154,10 +162,10 @@ impl Countdown {
     /// value that the leader should write to Raft to account for the time that has passed. Returns
     /// `None` if it is too early for that.
     ///
-    /// The first call with a given `hold_ms` starts a timer for one step. Once the timer has
-    /// expired, the result is `hold_ms` minus the length of the step. The timer lives only in
-    /// memory, so a new leader has to start the step again. That is why a step lasts at most
-    /// `STEP_MS_MAX`.
+    /// The first call with a given `hold_ms` starts a timer for a fraction of that time. Once the
+    /// timer has expired, the result is `hold_ms` minus the timer's duration. The timer lives only
+    /// in memory, so the time that it has measured is lost in an election. To limit that loss, a
+    /// timer runs for at most `STEP_MS_MAX`.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,
@@ -252,8 +260,9 @@ fn uses_of(
 /// The root may have signed certificates under an older version of Tribune, or in the cluster that
 /// a backup came from. The result is long enough for all of those to expire.
 fn first_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
-    // A wall clock that shows a time before the active root was issued is behind, so use the time
-    // of issue instead. `made_at_s` finds it by undoing the backdating of `not_before_s`.
+    // Determine the current time. It cannot be earlier than the time at which the active root was
+    // issued, so correct a wall clock that is further behind. The CA backdates `not_before_s` to
+    // allow for clock skew, and `made_at_s` returns the real time of issue.
     let active = context.view.connect().active();
     let now_s = active.map_or(context.now_s, |root| {
         context.now_s.max(made_at_s(root.not_before_s))

@@ -43,16 +43,17 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
         .iter()
         .any(|root| root.id == own_root.id);
     let has_no_intermediate = signer.is_none_or(|pem| *pem == own_root.root_cert);
-    // This datacenter is becoming the primary, and may have been the primary before. If it still
-    // signs directly with its root from that time, and the mesh still trusts that root, it can
-    // simply carry on with it.
+    // This datacenter is becoming the primary, and may have been the primary before. If it has not
+    // switched to an intermediate certificate since then, and the mesh still trusts its old root,
+    // it can carry on with that root. Return `None`, because no new root is needed.
     if is_trusted && has_no_intermediate {
         return None;
     }
-    // This datacenter is becoming the primary, and must create a root. Normally, that root copies
-    // the name and key of our intermediate certificate, which links it to the earlier roots. But we
-    // have no intermediate for our current key, so the root is created from scratch, without such a
-    // link.
+    // This datacenter is becoming the primary, and must create a root. Normally, the root gets the
+    // name and key of our intermediate certificate. Peers that trust only the old primary's root
+    // can then verify our signatures through that intermediate. But we have no usable intermediate,
+    // so create an independent root, which peers must receive before they can verify our
+    // signatures.
     let Some(signer) = signer else {
         return Some(Successor {
             name: None,

@@ -11,16 +11,18 @@ use crate::context::made_at_s;
 /// The leader periodically updates the CA's state, for example to replace old roots and to record
 /// new datacenters. This is the longest time between two of these runs.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// How often the leader checks the CA roots, as the minimum number of checks per certificate
-/// lifetime. Service and agent certificates have different lifetimes, and the shorter lifetime is
-/// used. Frequent checks let the leader notice promptly when an old root can be removed.
+/// The leader regularly checks whether a CA root must be replaced or can be removed. It does so at
+/// least this many times within the lifetime of a certificate, so that it reacts promptly even if
+/// lifetimes are short. If service and agent certificates have different lifetimes, the shorter one
+/// counts.
 const CHECKS_PER_LIFE: u32 = 50;
-/// The longest time for which the leader postpones the rotation of a CA root.
+/// The longest time for which the leader postpones the rotation of a CA root, once the wall clock
+/// says that the rotation is due.
 ///
-/// A root is due for rotation when the wall clock says that half of its lifetime has passed. That
-/// clock may be wrong, so the leader also waits until the cluster's measured running time confirms
-/// the root's age. After a restore or a long downtime, the running time is far less than the real
-/// age. Without this limit, the root could then expire before it is rotated.
+/// A rotation is due after half of the root's lifetime. The wall clock may be wrong, so the leader
+/// also waits until the cluster has accumulated that much uptime since it stored the root. After a
+/// restore or a long downtime, the uptime is far less than the root's real age. Without this limit,
+/// the root could then expire before it is rotated.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 /// When the wall clock says that a CA root is due for rotation, the leader may postpone the
 /// rotation in case that clock is wrong. It postpones by at most the root's lifetime divided by

@@ -81,8 +81,9 @@ pub fn decide(context: CaContext<'_>, wan: &WanDatacenters, reports: &Reports) -
     }
 }
 
-/// Returns the ids of the roots in this datacenter's CA that none of its unexpired certificates
-/// needs. In a secondary, this does not cover the roots that it has received from the primary.
+/// Returns the ids of the roots in this datacenter's own CA that none of its unexpired certificates
+/// needs. The roots that a secondary has received from the primary are not considered, because the
+/// primary decides when to retire those.
 fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
     let needed_by_agents = holds::needed_roots(context, LeafKind::Agent);
     let roots = context
@@ -99,8 +100,8 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
         // datacenter also uses its roots for service certificates, so take the roots that those
         // need off the list.
         //
-        // `is_needed` normally compares another datacenter's list of the roots that it uses with
-        // the primary's list. Here the primary is checking itself, so it passes its own list twice.
+        // `is_needed` takes the report of the datacenter to check, followed by the primary's
+        // report. We are the primary and are checking ourselves, so both are `own_report`.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }
@@ -113,10 +114,11 @@ fn is_needed(root: &str, report: &RootReport, primary: &RootReport) -> bool {
     if !report.shares_mesh_with(primary) {
         return false;
     }
-    // The datacenter may still use a root that the primary has never seen, such as one that a
-    // former primary created just before it was replaced. We can verify certificates under that
-    // root only through the older root that cross-signed it. We cannot tell which of our roots that
-    // is, so keep them all.
+    // This code runs in the primary. The datacenter that sent `report` may use a root that the
+    // primary has never seen, such as one that a former primary created just before it was
+    // replaced. Certificates under that root can be verified only through the older root that
+    // cross-signed it. The primary cannot tell which of its roots that is, so it treats them all as
+    // needed.
     let needs_unknown_root = !report.needed.is_subset(&primary.trusted);
     report.needed.contains(root) || report.lags_behind(primary) || needs_unknown_root
 }

@@ -36,9 +36,8 @@ const BYTES_PER_MIB: usize = 1024 * 1024;
 /// connections, and mesh proxies last.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
-    /// The memory holds the routes and endpoints for an xDS client that calls services directly,
-    /// without a sidecar. The agent tracks each service that the client calls on its own, with its
-    /// own reservation.
+    /// An xDS client that calls services directly, without a sidecar. The agent reserves memory for
+    /// the routes and endpoints of each service that the client calls.
     Client,
     /// The memory is for an incoming connection or stream that has not been identified as a proxy's
     /// yet.
@@ -102,11 +101,10 @@ impl Budget {
 impl Reservation {
     /// Changes the size of this memory reservation. Shrinking always succeeds.
     ///
-    /// A reservation grows freely until the shared budget is nearly full. The threshold is 70
-    /// percent for an xDS client, 80 for an unidentified connection and 90 for a proxy. The
-    /// remaining memory is kept for updates to those that are already being served. So above the
-    /// threshold, a reservation may grow only to twice the largest size that it had below the
-    /// threshold.
+    /// A reservation grows freely until the shared budget is 70 to 90 percent full, depending on
+    /// its `Holder`. The remaining memory is kept so that proxies and clients that are already
+    /// connected can get updates. So above the threshold, a reservation may grow only to twice the
+    /// largest size that it had below the threshold.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
@@ -169,9 +167,11 @@ impl Reservation {
         } else if budget.take(growth_bytes, headroom_start) {
             self.granted_bytes = self.granted_bytes.max(bytes);
         } else {
-            // The memory budget is nearly used up, and what is left is kept for consumers that are
-            // already being served. Let this reservation grow only to twice the largest size that
-            // it had before memory became scarce (`granted_bytes`).
+            // The memory budget is nearly used up. What is left is kept so that proxies and clients
+            // that are already connected can get updates. `granted_bytes` is the largest size that
+            // this reservation had before memory became scarce. Allow up to twice that size, which
+            // leaves room for an update, but keeps one reservation from growing without bound. A
+            // new reservation gets nothing, because its `granted_bytes` is zero.
             let may_use_headroom = bytes / 2 <= self.granted_bytes;
             let has_room = may_use_headroom && budget.take(growth_bytes, budget.bytes_max);
             if !has_room {
@@ -202,8 +202,9 @@ impl Reservation {
         // Add the new size to the shared counter before subtracting the old size. Otherwise,
         // another thread could briefly see this reservation's memory as free, and take it.
         //
-        // Do not update `granted_bytes`, from which `resize` computes how far this reservation may
-        // grow when the budget is nearly full. Exceeding the budget here must not raise that limit.
+        // Leave `granted_bytes` unchanged. It records the largest size that the reservation got
+        // while memory was plentiful, and limits its growth when memory is scarce. `overdraw`
+        // ignores the budget, so a size that it sets must not raise that limit.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
         self.bytes = bytes;

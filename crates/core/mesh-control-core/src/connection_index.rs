@@ -10,8 +10,10 @@ use crate::roster::ConnectionId;
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct ConnectionIndex {
-    /// Finds a proxy's id by the version number of a configuration that was sent to it. The key
-    /// includes the connection because versions are random, so two proxies may share one.
+    /// Finds a proxy's connection and id by the version number of a configuration that was sent to
+    /// it. This is needed because acknowledgments and heartbeats identify their proxy only by that
+    /// number. Two connections may happen to use the same number, so the connection is part of the
+    /// key.
     by_version: SortedMap<(u64, ConnectionId), String>,
     /// The connections whose proxies have yet to acknowledge a configuration that was sent to them.
     /// They are ordered by the deadline for doing so, in seconds.

@@ -30,10 +30,12 @@ pub struct ServiceBehindProxies {
 
 impl Endpoints {
     /// Computes the health of `endpoints`, the addresses that a caller in the mesh connects to.
+    /// Also computes their `rank`, which says whether the caller should prefer its other failover
+    /// targets to these endpoints.
     ///
     /// An endpoint is usually a sidecar or a gateway, and `behind_proxies` lists the service
     /// instances to which those forward calls. A sidecar inherits the failing checks of its
-    /// instance. A gateway moves back in the failover order if none of its instances is healthy. If
+    /// instance. A gateway gets a worse rank if none of its instances is healthy. If
     /// `behind_proxies` is `None`, only the endpoints' own checks count.
     pub fn new(
         endpoints: &[Instance],
@@ -63,8 +65,9 @@ impl Endpoints {
     /// targets. It calls this function on the endpoints of each target, to find out how good a
     /// choice that target is.
     ///
-    /// A target without a healthy endpoint gets the worst rank. The proxy sees only the target that
-    /// the server picks, so it cannot move on to a healthy one by itself.
+    /// `self.rank` does not penalize a target without healthy endpoints, because a proxy normally
+    /// skips such a target by itself. But with a prepared query, the proxy sees only the target
+    /// that the server picks. So this function gives such a target the worst rank.
     pub fn rank_in_query(&self) -> FailoverRank {
         let only_passing = false;
         if service_health::usable(&self.rows, only_passing).is_empty() {

@@ -91,10 +91,10 @@ impl FailoverOrder {
         true
     }
 
-    /// Returns the time at which the next failover target must be moved back, because its
-    /// datacenter will have been unreachable or leaderless for too long. Call
-    /// [`FailoverOrder::advance_clock`] at that time. Returns `None` if no target is waiting to be
-    /// moved.
+    /// A failover target whose datacenter stays unreachable or leaderless for too long is moved
+    /// towards the end of the failover order. Returns the earliest time at which that will happen
+    /// to a target, or `None` if no target is at risk. Call [`FailoverOrder::advance_clock`] at
+    /// that time.
     pub fn deadline_s(&self) -> Option<u64> {
         self.sources.values().filter_map(SourceState::due_s).min()
     }
@@ -129,9 +129,9 @@ impl FailoverOrder {
         for split in routes.flat_map(|route| &mut route.splits) {
             split.targets.order_by_key(rank_at);
         }
-        // The configuration for an xDS client without a sidecar has one more list of failover
-        // targets, for the one service that the configuration describes. Sort that list by the
-        // targets' health too.
+        // An xDS client without a sidecar has no listeners, so the loop above finds nothing for it.
+        // Its failover targets for the service that it calls are in `own_targets`. Sort those in
+        // the same way.
         if let Some(direct) = &mut plan.direct {
             direct.own_targets.order_by_key(rank_at);
         }

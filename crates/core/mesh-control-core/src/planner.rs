@@ -20,8 +20,9 @@ use crate::subscriptions::{Reader, Reading, Subscriptions, Topic};
 pub struct AgentFacts {
     pub datacenter: String,
     pub dns_domain: String,
-    /// False if the agent has `enable_central_service_config = false`. Tribune applies the central
-    /// defaults to proxies regardless, and only warns that the setting is ignored.
+    /// The value of the agent's setting `enable_central_service_config`. Proxies get the central
+    /// defaults even if this is false, so it serves only to warn the user that the setting is
+    /// ignored.
     pub merges_defaults: bool,
     /// True if callers reach the node by an IPv6 address.
     pub advertises_ipv6: bool,

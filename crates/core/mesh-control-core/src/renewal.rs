@@ -14,7 +14,8 @@ pub struct Renewal {
     /// The wall-clock time at which `due_ms` was chosen. If the clock later shows an earlier time
     /// than this, it must have been set back.
     planned_at_ms: u64,
-    /// The id of the CA root that was active when `due_ms` was chosen.
+    /// The id of the CA root that was active when the certificate's renewal was scheduled. If a
+    /// different root becomes active, the renewal is brought forward.
     root: String,
     /// True if an attempt to renew the certificate has failed.
     has_failed: bool,
@@ -34,8 +35,9 @@ impl Renewal {
         }
     }
 
-    /// Returns true once the scheduled time has come, and also if the clock was set back to before
-    /// the renewal was scheduled.
+    /// Returns true once the scheduled time has come. Also returns true if the clock was set back
+    /// to before the renewal was scheduled, because the scheduled time then came from a clock that
+    /// may have been wrong.
     pub fn is_due(&self, now_ms: u64) -> bool {
         !self.waiting_period_ms().contains(&now_ms)
     }

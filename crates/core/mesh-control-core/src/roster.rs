@@ -104,8 +104,8 @@ struct Connection {
     /// The error that the proxy reported with its last acknowledgment, if it could not apply part
     /// of its configuration.
     fault: Option<String>,
-    /// The time of the proxy's last heartbeat. Envoy, earlier versions of Tribune and sidecars
-    /// inside the agent send no heartbeats.
+    /// The time of the proxy's last heartbeat. Some proxies send no heartbeats: Envoy, older
+    /// versions of Tribune's proxy, and sidecars that run inside the agent's own process.
     alive_at_s: Option<u64>,
     /// The version of the last configuration that the proxy has acknowledged. Its heartbeats carry
     /// this version until it has applied the next configuration.
@@ -172,8 +172,9 @@ impl Roster {
         }
     }
 
-    /// Records how far the wall clock is ahead of the monotonic clock. Timeouts use the monotonic
-    /// clock, so a change of the wall clock neither shortens nor extends them.
+    /// Records how far the wall clock is ahead of the monotonic clock. The roster's timeouts use
+    /// the monotonic clock. It needs this offset only to tell whether a certificate has expired,
+    /// and to show dates in messages.
     pub fn set_calendar(&mut self, calendar: Calendar) {
         self.calendar = calendar;
     }
@@ -253,9 +254,10 @@ impl Roster {
         self.refused_at_s.remove(&id);
 
         let status = UpdaterStatus {
-            // Each configuration that is sent on this connection has a version, which starts at a
-            // random number and then counts up. Divide `random` by 2, so that the version has room
-            // to grow without overflowing.
+            // Each configuration that is sent on this connection has a version, by which the proxy
+            // acknowledges it. The versions count up from a random number, so that nobody else can
+            // guess one and forge an acknowledgment. Divide `random` by 2, so that the version has
+            // room to grow without overflowing.
             version: random / 2,
             is_deregistered,
             is_revoked,
@@ -269,8 +271,10 @@ impl Roster {
         let member = self.members.entry(id.clone()).or_insert_with(|| {
             let record = ProxyRecord {
                 registration: registration.clone(),
-                // Do not record the proxy's ACL token yet. `update` adds the token once the proxy
-                // has used it to obtain a certificate.
+                // The proxy may later reconnect with any token in this list, even a revoked one, to
+                // get intentions for the connections that it is still serving. It can serve none
+                // without a certificate. So `update` adds its token only once the proxy has
+                // obtained a certificate with it.
                 tokens: Vec::new(),
             };
             Member::new(record, now_s, now_s)
@@ -513,10 +517,11 @@ impl Roster {
         faults
     }
 
-    /// Returns false if the results of `held_ports` or `faults` may change soon, merely because
-    /// time passes. The caller should then poll those two methods frequently. That is the case
-    /// while the agent is waiting for a proxy to reconnect, or is showing a temporary note about a
-    /// refused token.
+    /// Returns false if the ports that proxies occupy (`held_ports`) or the problems that proxies
+    /// have (`faults`) may change soon, merely because time passes. The caller should then poll
+    /// those two methods frequently. That is the case while the agent is waiting for a proxy to
+    /// reconnect. It is also the case shortly after the agent has refused a proxy's token, because
+    /// `faults` mentions the refusal only for a limited time.
     ///
     /// This does not cover the deadlines for a proxy's acknowledgments and heartbeats. The caller
     /// gets those from [`Roster::next_overdue_s`] and [`Roster::next_silence_s`].
@@ -545,13 +550,12 @@ impl Member {
         }
     }
 
-    /// Removes old ACL tokens from the record of the tokens that this proxy has used. The proxy can
-    /// reconnect with a revoked token only while that token is in the record.
+    /// Removes old ACL tokens from the record of the tokens that this proxy has used.
     ///
-    /// A token is removed once the certificates obtained with it have expired, and the proxy has
-    /// not been connected with it for [`ABSENCE_S_MAX`]. Expiry alone is not enough. The proxy may
-    /// still be serving open connections, and must be able to reconnect to get updated intentions
-    /// for them.
+    /// A proxy whose token was revoked may still be serving open connections, and needs current
+    /// intentions for them. So the agent lets it reconnect with a revoked token that is in this
+    /// record. A token is removed once the certificates obtained with it have expired, and the
+    /// proxy has not been connected with it for [`ABSENCE_S_MAX`].
     fn forget_expired_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected = self
@@ -581,10 +585,9 @@ impl Member {
     }
 
     fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
-        // Give a disconnected proxy `RETURN_S_MAX` to reconnect before reporting it as outdated.
-        // Report it at once if it lacked the latest configuration when it disconnected.
-        // `expected_until_s` would be the wrong deadline here. After a restart of the agent, it
-        // would hide the problem for a whole minute.
+        // A proxy that is disconnected from its agent gets no updates, so its configuration may be
+        // outdated. Give it `RETURN_S_MAX` seconds to reconnect before reporting that. Report it at
+        // once if the proxy already lacked the latest configuration when it disconnected.
         let is_overdue = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
         if self.connections.is_empty() && is_overdue {
             let since = calendar.timestamp(self.disconnected_at_s);

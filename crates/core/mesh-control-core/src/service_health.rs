@@ -19,9 +19,10 @@ use tribune_sorted::SortedMap;
 /// Destinations are tried in the order of these variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailoverRank {
-    /// The proxy tries the destination at its configured place in the failover order. A destination
-    /// without healthy instances is `Normal` too, because the proxy skips such a destination by
-    /// itself.
+    /// The default: the proxy tries this destination at the place in the failover order that the
+    /// user has configured. The other ranks move a destination further back. A destination without
+    /// healthy instances need not be moved, because the proxy skips it by itself, so it has this
+    /// rank too.
     #[default]
     Normal,
     /// The destination should get calls only as a last resort. Each of its healthy instances was
@@ -63,10 +64,11 @@ impl FailoverRank {
                 own_rank
             }
         });
-        // A destination's rank decides how far it is moved back in the failover order. Use the best
-        // (lowest) rank among its endpoints. Without any usable endpoint, return the default rank,
-        // which leaves the destination in its configured place. There is no need to move it, since
-        // the proxy skips a destination that has no usable endpoints.
+        // `ranks` has one rank for each usable endpoint, which is worse if the endpoint is drained
+        // or is a gateway to a failing service. The destination gets the best (lowest) of them.
+        //
+        // Without any usable endpoint, return the default rank, which leaves the destination at its
+        // configured place in the failover order. The proxy skips such a destination by itself.
         ranks.min().unwrap_or_default()
     }
 
@@ -79,12 +81,13 @@ impl FailoverRank {
     }
 }
 
-/// Copies the failing health checks of each service instance to its sidecar in `endpoints`. The
-/// instance's load-balancing weights are copied too, unless the sidecar has its own.
+/// Copies the failing health checks of each service instance to its sidecar in `endpoints`, so that
+/// callers avoid a healthy sidecar in front of a failing application. The instance's load-balancing
+/// weights are copied too, unless the sidecar has its own.
 ///
-/// If a sidecar's service instance is missing from `instances`, the sidecar is treated as if an
-/// operator had drained it. Load balancers then send calls to that sidecar only when no other
-/// endpoint is available.
+/// If a sidecar's service instance is missing from `instances`, the sidecar is marked to get calls
+/// only as a last resort. It is not excluded, because the application may be fine and the sidecar's
+/// `DestinationServiceID` merely mistyped.
 pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServiceNode]) {
     let mut by_id = SortedMap::new();
     let mut by_port = SortedMap::new();

@@ -79,7 +79,9 @@ pub enum Reading {
         /// The instances that this query has returned form one of the proxy's failover targets.
         /// This says how far back that target belongs in the failover order, given their health.
         rank: FailoverRank,
-        /// False if the instances' datacenter has no leader, so that it cannot record new failures.
+        /// False if the instances' datacenter has no leader. Its catalog then cannot record that an
+        /// instance has failed, so the list may be outdated. If that lasts, the proxy is told to
+        /// prefer its other failover targets.
         has_leader: bool,
     },
 }
@@ -181,10 +183,10 @@ impl Subscriptions {
     pub fn plan_error(&self) -> Option<&ReadError> {
         for (Subscription { reader, topic }, slot) in self.slots.iter() {
             let Some(error) = &slot.error else { continue };
-            // If the proxy's ACL token was revoked, the query for that token's permissions is
-            // denied. That denial is expected, and the revocation is reported separately. Returning
-            // it here would wrongly suggest that the proxy's intentions are outdated, although the
-            // agent keeps reading them with its own token.
+            // The error that this function returns is shown to the operator as the reason why the
+            // proxy's configuration is outdated. Skip the denial that results from revoking the
+            // proxy's ACL token. The revocation is reported separately, and the agent keeps the
+            // proxy's intentions up to date with its own token.
             let is_revocation =
                 error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {
@@ -199,8 +201,8 @@ impl Slot {
     /// Replaces the subscription's result, and estimates its memory use.
     pub fn store(&mut self, reading: Reading) {
         self.reading_bytes = match &reading {
-            // A client agent does not share configuration entries between proxies, so their whole
-            // content counts towards this subscription's memory use.
+            // On a client agent, each subscription holds its own copy of the configuration entries
+            // that it has read. So count the full size of each entry.
             Reading::Entries(rows) => rows
                 .iter()
                 .map(|row| size_of::<EntryRow>() + row.bytes())

@@ -38,7 +38,8 @@ const SHORTAGE_RETRY_S: u64 = 30;
 /// The state machine that decides what to read for one proxy or client, and what to send to it.
 pub struct ProxyUpdater {
     subject: Subject,
-    /// The estimated memory of `subject`.
+    /// The estimated size in bytes of `subject`, which is the proxy's registration, or the name of
+    /// the service that a client without a sidecar calls.
     subject_bytes: usize,
     /// The estimated memory of the configuration that was last sent to the proxy, in bytes.
     plan_bytes: usize,
@@ -67,8 +68,9 @@ pub struct ProxyUpdater {
     shortage: Option<Shortage>,
 }
 
-/// Records that a proxy's complete configuration, with the queries that it needs, did not fit into
-/// the memory budget. Meanwhile, the proxy gets only intentions and certificates.
+/// Records that a proxy's complete configuration, including the cluster data from which it is
+/// computed, did not fit into the memory budget. Until a later attempt succeeds, the proxy gets
+/// only intentions and certificates.
 struct Shortage {
     error: OverBudget,
     /// The proxy's full configuration did not fit into the agent's memory budget. This is the time
@@ -128,11 +130,11 @@ pub enum Effect {
     Subscribe(SubscriptionId, Subscription),
     Unsubscribe(SubscriptionId),
     Send(Update),
-    /// Stop sending updates to the proxy, because its ACL token was revoked before it ever got a
-    /// certificate.
+    /// Stop sending updates to the proxy, because its ACL token was revoked and it has never had a
+    /// certificate. Without a certificate, it cannot be serving any mesh connections.
     ///
-    /// This effect is never used for a proxy that has had a certificate. Such a proxy may have open
-    /// connections, and needs current intentions to decide whether they are still allowed.
+    /// A proxy that has had a certificate may still have open connections. So the agent keeps
+    /// sending it intentions after a revocation, to let it close the connections that are denied.
     End,
 }
 
@@ -601,24 +603,26 @@ impl ProxyUpdater {
             forbidden,
         } = planner.of_callers(proxy, &self.status.services, &permissions)?;
         match &mut self.plan {
-            // `new_plan` holds only the proxy's new intentions. Copy them into the stored
-            // configuration `plan` if `plan` has anything that `new_plan` lacks and the proxy still
-            // needs. That can be:
+            // The proxy's token is revoked, so the agent has computed only its intentions
+            // (`new_plan`). Merge them into the stored configuration, `plan`, if replacing `plan`
+            // would lose something that the proxy still needs. That can be:
             //
             // - Settings other than intentions, such as upstreams.
-            // - The old intentions of the services in `forbidden`, whose new intentions the agent's
-            //   token may not read.
+            // - The old intentions of the services in `forbidden`, whose new intentions the agent
+            //   is not allowed to read.
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new_plan, &forbidden)
             }
-            // The agent's token may not read the intentions of some of the proxy's services, and
-            // the agent has no older ones stored. Send no update, so that the proxy keeps the
-            // intentions that it already has. An update without those services would make the proxy
-            // deny all their callers.
+            // The proxy's token is revoked, so the agent reads the intentions with its own token.
+            // That token may not read the intentions of the services in `forbidden`, and the agent
+            // has no earlier configuration to take them from. Send no update, so that the proxy
+            // keeps the intentions that it already has. An update without those services would make
+            // the proxy deny all their callers.
             None if !forbidden.is_empty() => {}
-            // The agent has stored either no configuration for the proxy, or one that holds only
-            // intentions. `new_plan` holds all the current intentions, so it can replace the stored
-            // value without losing anything.
+            // The proxy's token is revoked, so the agent has computed only its intentions
+            // (`new_plan`). The stored configuration is either missing, or the result of an earlier
+            // computation of this kind. So it has no other settings to preserve, such as upstreams,
+            // and can simply be replaced.
             _ => self.plan = Some(new_plan),
         }
         Some(forbidden)

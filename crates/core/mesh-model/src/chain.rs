@@ -19,8 +19,8 @@ use crate::entry::{
 };
 
 objects! {
-    /// Settings of a request for a chain. Each field that is set overrides the configuration
-    /// entries.
+    /// The optional body of an HTTP request to `/v1/discovery-chain/`. When the service's discovery
+    /// chain is compiled, each field that is set here overrides the configuration entries.
     pub struct ChainOverrides {
         pub protocol: Keyword<Protocol> = "OverrideProtocol",
         pub connect_timeout: GoDuration = "OverrideConnectTimeout",

@@ -104,8 +104,8 @@ pub struct EnvoySettings {
     /// default format.
     pub log_text_format: String,
     pub log_json_format: String,
-    /// The addresses of the listeners on `::` that also accept IPv4. In the built-in proxy, every
-    /// listener on `::` does.
+    /// The addresses of the listeners on `::` on which Envoy must accept IPv4 as well as IPv6. The
+    /// built-in proxy needs no such list, because it accepts both on every listener on `::`.
     pub addresses_for_both_families: Vec<String>,
 }
 
@@ -128,7 +128,8 @@ pub struct Listener {
     pub needs_tls13: bool,
     /// The maximum number of open connections; 0 means no limit.
     pub connections_max: u64,
-    /// The services behind this listener. Only a terminating gateway has more than one.
+    /// One `Site` for each service behind this listener, with that service's routes and intentions.
+    /// Only a terminating gateway has more than one.
     pub sites: Vec<Site>,
     /// True if the listener's port is closed. Open connections may finish, and intentions still
     /// apply to them.
@@ -372,8 +373,10 @@ impl Plan {
             .any(|listener| listener.role == Role::Inbound)
     }
 
-    /// Reduces this proxy configuration to its inbound listeners and marks it as partial. A proxy
-    /// that receives it updates its intentions, and keeps its other settings.
+    /// Reduces this proxy configuration to its inbound listeners, which hold the intentions, and
+    /// marks it as partial. A proxy that receives it updates its intentions, and keeps its other
+    /// settings. The agent sends partial configurations when the proxy's token is revoked, or when
+    /// memory is short.
     pub fn make_partial(&mut self) {
         self.is_partial = true;
         self.listeners

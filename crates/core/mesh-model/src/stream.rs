@@ -62,9 +62,12 @@ pub enum Update {
 /// `Unregistered`, and configurations that update only the intentions (`Plan::is_partial`).
 const FORMAT_WITH_PARTIAL_PLANS: u32 = 3;
 
-/// When a proxy's token is invalid or its agent is short of memory, the agent sends the proxy only
-/// intentions, instead of a whole configuration. An old proxy does not understand such an update,
-/// and gets this warning in its place.
+/// The warning for a proxy whose version of Tribune predates updates that contain only intentions.
+/// It is sent in place of such an update.
+///
+/// The agent sends these updates when it cannot send a whole configuration, because the proxy's
+/// token is invalid or the agent is short of memory. They let the proxy keep enforcing current
+/// access rules.
 const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, because its token is \
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 

@@ -69,7 +69,9 @@ pub struct TrafficService {
     /// The health of the service, including that of its sidecars.
     pub status: Health,
     pub kind: String,
-    /// True if at least one of the service's proxies is known to report incoming calls.
+    /// True if the traffic statistics include calls to this service. That requires at least one of
+    /// its proxies to send its agent statistics about incoming calls. If this is false, the service
+    /// may have callers that the statistics do not show.
     pub is_counted: bool,
     /// Whether all, some or none of the service's proxies report traffic statistics. `None` if none
     /// of their agents has announced this information.
@@ -97,10 +99,10 @@ pub enum Reporting {
 /// count as a failure.
 pub fn cause_over_tcp(reported: FailureCause, verdict: Verdict) -> Option<FailureCause> {
     match reported {
-        // TCP has no error responses. `ErrorResponses` is only the cause that is assumed when a
-        // proxy reports errors without giving a cause, as older versions of the proxy do. For TCP,
-        // those versions report an error when the proxy cannot connect to the application behind
-        // it.
+        // Older versions of the proxy report errors without giving a cause, and the traffic
+        // statistics list those errors as `ErrorResponses`. But TCP has no error responses. For
+        // TCP, those versions report an error when the destination's proxy cannot connect to its
+        // application.
         FailureCause::ErrorResponses => Some(FailureCause::ApplicationDown),
         // Older versions of the proxy deny a call by closing the connection, which the caller
         // reports as broken. If an intention denies the call, that is not a failure.

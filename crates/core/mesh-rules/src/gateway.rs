@@ -105,12 +105,16 @@ pub fn host_names(entry: &IngressGateway) -> Vec<String> {
     names
 }
 
-/// Returns true if a certificate for `host` could impersonate a server. That is the case if `host`
-/// is the name of the servers in any datacenter, or a wildcard that covers that name in one of
-/// `datacenters`. `host` must be in lower case, and `domain` is the cluster's DNS domain.
+/// Returns true if a certificate for `host` could impersonate a server. `host` must be in lower
+/// case, and `domain` is the cluster's DNS domain.
+///
+/// A name such as `server.dc1.consul` is recognized by its form alone. A wildcard such as
+/// `*.dc1.consul` counts only if `dc1` is in `datacenters`, because the label might otherwise not
+/// name a datacenter at all.
 pub fn is_name_of_server(host: &str, domain: &str, datacenters: &BTreeSet<String>) -> bool {
-    /// The labels that select a kind of DNS lookup. A name such as `server.service.consul` refers
-    /// to a service called `server`, and not to the servers of a datacenter called `service`.
+    /// The servers of a datacenter have the name `server.<datacenter>.consul`. These labels can
+    /// stand in the datacenter's place, but select a kind of DNS lookup instead. For example,
+    /// `server.service.consul` is just the name of a service called `server`.
     const LOOKUPS: [&str; 6] = ["ingress", "service", "connect", "virtual", "query", "node"];
     let suffix = format!(".{}", domain.trim_matches('.').to_lowercase());
     let Some(subdomain) = host.trim_end_matches('.').strip_suffix(&suffix) else {
@@ -225,8 +229,9 @@ pub fn services<E>(
 
     let mut services = Vec::new();
     if row.kind == kind::INGRESS {
-        // Collect the services that the gateway's configuration entry lists by name, on any of its
-        // listeners. The loop below compares protocols only for services that are not in this set.
+        // Collect the services that the gateway's configuration entry lists by name, rather than
+        // through `*`. The user has asked for these explicitly, so the loop below includes them
+        // without checking that their protocol matches the listener's.
         let named_in_entry = row
             .links
             .iter()

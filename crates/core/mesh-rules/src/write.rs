@@ -248,8 +248,9 @@ fn authorize(
     Ok(EntryKey::new(kind, name))
 }
 
-/// Returns the entries as they would be after `command`, and checks their number and total size.
-/// If the entries already exceed a limit, any change is allowed that does not make them grow.
+/// Returns the configuration entries as they would be after `command`. Fails if that would exceed
+/// the limit on their number or on their total size. If the entries are already over a limit, the
+/// command fails only if it takes them even further over it.
 fn apply_within_limits(
     entries: &EntryTables,
     command: &EntryCommand,

@@ -56,9 +56,10 @@ impl<T> Order<T> for [T] {
 
 /// Builds ordered collections by inserting one item after the other.
 pub trait CollectOrdered: Iterator + Sized {
-    /// Collects pairs into a map. If several pairs have equal keys, the map keeps the first key and
-    /// the last value. `collect` keeps the last key, which matters only if equal keys can be told
-    /// apart.
+    /// Collects pairs into a map, like `collect` but with much less machine code. If several pairs
+    /// have equal keys, the map keeps the last value, as with `collect`. Unlike `collect`, it keeps
+    /// the first of the keys, which matters only for keys whose comparison ignores some of their
+    /// content.
     fn collect_map<K: Ord, V>(self) -> BTreeMap<K, V>
     where
         Self: Iterator<Item = (K, V)>,

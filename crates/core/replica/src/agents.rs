@@ -48,11 +48,10 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 /// format, see [`crate::cluster_identity::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
-/// A gossip tag that a server of a new cluster sets if it sees another cluster's servers in the
-/// pool. It tells the new cluster's first leader, which might not have seen them, to put the
-/// cluster in standby (a mode that rejects writes).
-///
-/// The tag is removed once the leader has made its decision.
+/// A gossip tag that a server of a new, empty cluster sets if it sees another cluster's servers in
+/// the pool. The other cluster may hold the datacenter's real data, so the new one should not
+/// accept writes. The tag tells the new cluster's first leader, which might not have seen those
+/// servers, to put the cluster in standby (a mode that rejects writes).
 pub const MET_SERVERS: &str = "tribune_met";
 
 /// A gossip tag that a server sets if it is configured with `start_in_standby`. It asks the leader
@@ -70,11 +69,13 @@ pub const STREAMING_AGENT: &str = "tribune_streams";
 /// refused to sign, one name per line.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
-/// The gossip tag in which a server lists the Consul agents whose certificate problem is fixed.
-/// This overrides another server's outdated report in `UNCERTIFIED_AGENT`.
+/// The gossip tag with which a server corrects another server's outdated report in
+/// `UNCERTIFIED_AGENT`. It lists the Consul agents that were reported to lack a valid certificate,
+/// but that have one again.
 ///
-/// Each line has a letter and an agent's name. The letter is `c` if the agent has connected, or `s`
-/// if its certificate was signed.
+/// Each line has a letter and an agent's name. The letter is `c` if the agent has connected with a
+/// valid certificate, or `s` if a new certificate was signed for it. Only `s` clears the report of
+/// a failed renewal, because an agent can connect with its old certificate until that expires.
 pub const CERTIFIED_AGENT: &str = "tribune_certified";
 
 /// The tag that holds the expiry date of one of the agent's certificates. It is set only while that

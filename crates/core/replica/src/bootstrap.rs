@@ -30,9 +30,10 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 /// certificate, which is set to one minute before the cluster was created.
 const YOUNG_MAX: Duration = Duration::from_secs(11 * 60);
 
-/// True for a cluster that was started only a few minutes ago. `began_s` is the start of its CA
-/// certificate in seconds since 1970. The server's `uptime` must be short too, because an old
-/// cluster can look young after the wall clock has jumped.
+/// True for a cluster that was started only a few minutes ago. A cluster creates its first CA
+/// certificate when it starts, so the certificate's `NotBefore` date shows the cluster's age.
+/// `began_s` is that date, in seconds since 1970. The server's `uptime` must be short too, because
+/// an old cluster can look young after the wall clock has jumped.
 pub(crate) fn is_young(began_s: i64, wall_ms: u64, uptime: Duration) -> bool {
     let Ok(began_s) = u64::try_from(began_s) else {
         return false;
@@ -134,9 +135,10 @@ impl ClusterDiscovery<'_> {
                 .find(|hello| hello.server.name.folded() == name)
         };
 
-        // If another server already has data, this server must not start a new cluster. There may
-        // be several of those servers, but only one can be returned as the reason. If this server
-        // wants to join a particular cluster (`wanted`), prefer a server of that cluster.
+        // If another server already has data, this server must not start a new cluster. The
+        // returned `Obstacle` names one such server, to explain what this server is waiting for. If
+        // this server is trying to join a particular cluster (`wanted`), a server of that cluster
+        // is the most relevant one to name.
         let wanted = self.wanted_id();
         let most_important = self
             .others()
@@ -202,13 +204,13 @@ impl ClusterDiscovery<'_> {
         };
 
         // `wanted` is the cluster that this server prefers to join. If the server announces that
-        // preference, the leaders of all other clusters refuse to add it. That would be a needless
-        // restriction if `wanted` has disappeared, or keeps its data only in memory and may vanish
-        // at any time. So announce the preference only in these cases:
+        // preference, the leader of any other cluster refuses to add it. That protects it from a
+        // cluster that was started by mistake, but could leave it waiting forever if `wanted` is
+        // gone. So announce the preference only in these cases:
         //
-        // - The gossip pool has an agent of a different cluster, so the wrong leader could add this
-        //   server.
-        // - The gossip pool has a server of `wanted` that stores its data on disk.
+        // - The gossip pool has an agent of a different cluster, so the protection is needed.
+        // - The gossip pool has a server of `wanted` that stores its data on disk, so `wanted` is
+        //   unlikely to vanish.
         let must_announce = present_others(self.pool, self.own).any(|other| {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;

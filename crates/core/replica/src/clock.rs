@@ -132,12 +132,13 @@ impl Clock {
 }
 
 /// Detects a wrong clock by comparing this server's wall clock with the timestamps that leaders
-/// have put on log entries. This works even if the cluster has only one server, or if the clocks of
-/// all servers were set back together. Differences up to [`BACKDATING_S`] are tolerated.
+/// have put on log entries. Old entries keep their timestamps, so this also notices when the clock
+/// of a cluster's only server is set back. Differences up to [`BACKDATING_S`] are tolerated.
 ///
 /// A timestamp in the future proves that a clock is wrong. A timestamp in the past may only mean
-/// that the entry was delayed. So this server's clock only counts as ahead if entries written at
-/// different times lag behind it by the same amount.
+/// that the entry was delayed. But delays vary, whereas a wrong clock is off by a constant amount.
+/// So this server's clock counts as ahead only if successive entries lag behind it by about the
+/// same amount.
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,

@@ -34,14 +34,19 @@ pub struct ReplicaConfig {
     /// True if this server is configured to join other agents by gossip. If it has no data, it then
     /// waits a few seconds for that join, to find an existing cluster before it starts a new one.
     pub joins: bool,
-    /// The cluster that this server belonged to, if that was stored separately from the log.
+    /// The id of the cluster that this server belonged to before it started, from the file
+    /// `cluster-id` in its data directory. A server that has lost its log uses it to rejoin the
+    /// right cluster. `None` if there is no such file.
     pub remembered_cluster: Option<uuid::Uuid>,
     /// True if this server keeps everything in memory.
     pub is_temporary: bool,
     /// True if this server starts after a reboot of the machine, or after more than a minute of
-    /// downtime. Other machines may have gone down too, while the catalog still shows them as
-    /// healthy. So if this server becomes the leader, it waits less long than usual before it marks
-    /// the nodes that are missing from the gossip pool as failed.
+    /// downtime.
+    ///
+    /// A new leader normally waits a while before it marks the nodes that are missing from the
+    /// gossip pool as failed, because their agents may not have found it yet. If this is true, it
+    /// waits less long. Other machines may have gone down too, and the catalog would still show
+    /// them as healthy.
     pub was_down_long: bool,
     /// The node and service that this server registers for itself in the catalog. If this is
     /// `None`, the server does not register itself.
@@ -85,10 +90,12 @@ impl AutomaticEntries {
     /// since then does not count.
     pub(crate) fn contains(&self, row: &EntryRow) -> bool {
         if self.are_copies {
-            // A secondary datacenter replicates its configuration entries from the primary, so
-            // assume that no user of this cluster wrote `row`. Do not assume that for `kind::OWN`.
-            // Those kinds are not ordinary configuration entries, but hold data that users have
-            // written through other APIs, such as manually assigned virtual addresses.
+            // The caller wants to know whether a new cluster can be abandoned without losing
+            // anything that a user has stored in it. A secondary datacenter can replicate its
+            // configuration entries from the primary again, so those count as automatic.
+            //
+            // The kinds in `kind::OWN` do not. They hold data that users write through other APIs,
+            // such as manually assigned virtual addresses.
             return !kind::OWN.contains(&row.kind.as_str());
         }
         self.bootstrap

@@ -96,9 +96,10 @@ impl ConsulQuorum {
             (ConsulQuorum::None, Program::ConsulServer { leads_alone: false }) => {
                 ConsulQuorum::WithoutQuorum
             }
-            // `program` is either a Consul server that can elect itself, or at least the second
-            // live Consul server that we have found. Two servers are a majority in a cluster of
-            // three, so assume that Consul can elect a leader.
+            // `program` is a Consul server that either needs no other server to become the leader
+            // (its tags show `bootstrap` or `expect=1`), or is at least the second live one that we
+            // have found. We do not know the size of Consul's cluster, but two servers may already
+            // be a majority. So play safe, and assume that Consul can elect a leader.
             (_, Program::ConsulServer { .. }) => ConsulQuorum::Electable,
         }
     }
@@ -205,9 +206,9 @@ impl ServingPolicy {
     /// True once this cluster has taken over from Consul in a migration. Consul servers that are
     /// started again on their former machines must then be kept out of the gossip pool.
     ///
-    /// The takeover switches the mode from `Withdrawn` to `Serving`. The mode `Standby`, which
-    /// pauses writes, counts as well, because a withdrawn cluster can reach it only by way of
-    /// `Serving`.
+    /// `mode` is `None` in a cluster that has never begun a migration, and `Withdrawn` while the
+    /// cluster waits to take over. The takeover sets it to `Serving`. `Standby` counts as well,
+    /// because it only pauses writes after the takeover.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }
@@ -229,9 +230,9 @@ impl ServingPolicy {
     }
 }
 
-/// True for an empty cluster that hides from Consul's agents (`Mode::Withdrawn`) and has not had a
-/// backup restored yet. If it began to serve, the agents would find all keys, locks and services
-/// gone.
+/// True for a cluster that is waiting to take over from Consul (`Mode::Withdrawn`), but is still
+/// empty because no snapshot of Consul's data has been restored into it. If it began to serve
+/// Consul's agents, they would find all keys, locks and services gone.
 pub fn awaits_data(view: &View) -> bool {
     view.mode_row()
         .is_some_and(|row| row.mode == Mode::Withdrawn && row.restored_backup.is_none())
@@ -270,8 +271,8 @@ pub struct Candidate {
     /// (`Standby`), or refuses them and hides from Consul's agents (`Withdrawn`). `None` if no mode
     /// was ever set.
     pub mode: Option<Mode>,
-    /// True once this server has caught up with the leader's log. Until then, its `mode` field may
-    /// be outdated, and so be wrong about whether the cluster accepts writes.
+    /// True once this server has caught up with the leader's log. Until then, `Candidate::mode` may
+    /// be outdated, because it is read from the server's replicated state.
     pub is_current: bool,
     /// True if this server is set up to handle the requests of Consul's agents.
     pub serves_consul_agents: bool,
@@ -292,10 +293,10 @@ impl Candidate {
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         let has_begun_migration = self.mode.is_some();
         if has_begun_migration {
-            // Returning true sets the gossip tag `role=consul`, which makes Consul's agents send
-            // their requests to this server. Do that only once this server has caught up with the
-            // leader. Until then, it may have missed an operator's command to hide the cluster from
-            // those agents.
+            // Returning true sets the gossip tag `role=consul`, by which Consul's agents and older
+            // versions of Tribune find their servers. Set it only once this server has caught up
+            // with the leader. Until then, it may have missed that an operator has moved those
+            // agents back to Consul's servers.
             let is_needed = self.serves_consul_agents || has_older_tribune_agents;
             return self.is_current && is_needed;
         }
@@ -309,9 +310,9 @@ impl Candidate {
             // `role=consul`. Servers of that version may need this server's vote to elect a leader,
             // so set the tag at once if the pool has no Consul server.
             //
-            // A Consul server might add a server with that tag to its own Raft cluster, which is a
-            // greater risk than a delayed election. So if the pool has one, set the tag only once
-            // this server has caught up with its own leader.
+            // If the pool has a Consul server, a migration may be under way, and the tag could make
+            // that server add this one to its own Raft cluster. So wait until this server has
+            // caught up with its leader, and knows whether a migration has begun.
             return has_no_consul_servers || self.is_current;
         }
 

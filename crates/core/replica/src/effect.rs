@@ -142,7 +142,7 @@ pub enum Notice {
     NoLeader(NoLeaderCause),
     /// A member does not answer any more.
     Failed(Box<ServerRow>),
-    /// A member has a bad disk.
+    /// A member's disk is full or nearly full, has stalled, or cannot be written.
     BadDisk(Box<ServerRow>, DiskHealth),
     /// A member that had failed answers again.
     Returned(Box<ServerRow>),
@@ -228,17 +228,16 @@ impl Role {
     /// Client agents regularly ask a server for its status. Returns true if that status has changed
     /// since `before` in a way that they must be told about at once.
     ///
-    /// That is the case if the leader has changed, or if `caught_up` has, which says whether this
-    /// server has caught up with the Raft log. A server may not know the leader's address until it
-    /// has caught up.
+    /// That is the case if the leader has changed. It is also the case if this server has just
+    /// caught up with the Raft log, because it may only then have learned the leader's address.
     pub fn is_news_for_agents(&self, before: &Role) -> bool {
         self.leader != before.leader || self.caught_up != before.caught_up
     }
 
     /// True if a read should go to the leader, because `view`, this server's state, is too old.
-    /// That is the case if this server's disk stores no new entries, or if `view` lacks a write
-    /// that this server has already confirmed to a client. Clients must see their own writes even
-    /// in stale reads.
+    /// That is the case if a disk problem keeps this server from storing new entries, or if `view`
+    /// lacks a write that this server has already confirmed to a client. Clients must see their own
+    /// writes even in stale reads.
     pub(crate) fn leader_has_newer(&self, view: &View) -> bool {
         let has_leader = self.leader != 0;
         if !has_leader {

@@ -21,12 +21,16 @@ use crate::wire::message::{Accusation, Message};
 use crate::wire::serf::{JoinIntent, LeaveIntent};
 use crate::{liveness, members};
 
-/// To make Consul's agents drop it from their server lists, a server briefly pretends to have
-/// failed. It sends a dead message about itself this many times, since packets can be lost.
+/// During a migration back to Consul, Consul's agents must stop using Tribune's servers. They drop
+/// a server only when it fails, so each server briefly pretends to have failed. It sends a dead
+/// message about itself this many times, since packets can be lost.
 const FAILURE_REPORTS: u8 = 4;
-/// The pause after each dead message that a server sends about itself, to make Consul's agents drop
-/// it from their server lists. The server rejoins after the last pause. Without that pause, a
-/// Consul agent could process the rejoin before the dead message.
+/// During a migration back to Consul, a server briefly pretends to have failed, because Consul's
+/// agents stop using a server only when it fails. It sends a few dead messages about itself, and
+/// then rejoins as an ordinary member.
+///
+/// This is the pause after each dead message. Without the last pause, a Consul agent could process
+/// the rejoin before the dead message.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// When a member has left and come back, other agents may still list it as left. `vouch_for`
@@ -50,10 +54,13 @@ pub(crate) fn reappear(state: &mut State, tags: Tags) {
     continue_absence(state);
 }
 
-/// A server pretends to fail when it wants Consul's agents to stop using it. This function takes
-/// the next step of that procedure. The first `FAILURE_REPORTS` steps each send a dead message
-/// about this node. The final step announces that the node is alive again, with tags that do not
-/// mark it as a server.
+/// Consul's agents keep using a server even if its tags stop marking it as one, and drop it only
+/// when it fails. So a server that wants them to stop, as in a migration back to Consul, pretends
+/// to fail.
+///
+/// This function takes the next step of that procedure. The first `FAILURE_REPORTS` steps each send
+/// a dead message about this node. The final step announces that the node is alive again, with tags
+/// that do not mark it as a server.
 pub(crate) fn continue_absence(state: &mut State) {
     let Some(FeignedFailure { tags, reports_left }) = state.local.absence.take() else {
         return;

@@ -256,8 +256,9 @@ impl<'a> Accusation<'a> {
 }
 
 impl<'a> Alive<'a> {
-    /// Reads a node from an alive message or from a push/pull message. The second value is the
-    /// node's state code, which is 0 for an alive message, because that has no state field.
+    /// Reads a node from an alive message or from a push/pull message. The second value is the code
+    /// of the node's state, where 0 means alive. Only push/pull messages have that field, so the
+    /// code is 0 for an alive message.
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<(Self, u8), WireError> {
         let mut incarnation = 0;
         let mut node = "";

@@ -224,8 +224,9 @@ impl MessageEnd {
         }
         reader.take(self.tail_bytes)?;
         self.position += self.tail_bytes;
-        // The raw bytes at the end of the message have been added to `position`. Reset their count,
-        // so that another call does not add them a second time.
+        // A message can end with `tail_bytes` bytes that are not MessagePack, such as ciphertext.
+        // We have just moved `position` past them. Reset their count, so that another call does not
+        // skip them a second time.
         self.tail_bytes = 0;
         Ok(())
     }

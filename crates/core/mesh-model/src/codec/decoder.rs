@@ -40,8 +40,8 @@ pub enum Expected {
     Float,
     Duration,
     Object,
-    /// The object sets the same field more than once, under keys that differ only in case or in
-    /// underscores.
+    /// A field should have only one value, but the object sets it several times, under keys that
+    /// differ only in case or in underscores.
     OneValue,
 }
 

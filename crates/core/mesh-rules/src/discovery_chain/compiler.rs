@@ -27,9 +27,8 @@ const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 pub(super) const DEPTH_MAX: usize = 32;
 /// The maximum number of routes, splits and redirects in one chain. Nested splitters multiply them.
 pub(super) const STEPS_MAX: usize = 4096;
-/// The memory limit for one whole discovery chain, chosen as 4 KiB times `STEPS_MAX`. It covers the
-/// decoded configuration entries, and the parts of them that are copied into the chain's routes,
-/// splits and redirects.
+/// The memory limit for one whole discovery chain. It covers the decoded configuration entries, and
+/// the parts of them that are copied into the chain's routes, splits and redirects.
 pub(super) const CHAIN_BYTES_MAX: usize = 16 << 20;
 
 /// Compiles the discovery chain of a service.
@@ -73,9 +72,9 @@ pub(crate) fn compile_within(
     };
     if router.is_some() {
         // The first service that is passed to `visit_service` sets the protocol of the discovery
-        // chain. If `service` has a router, pass `service` first, before the destinations of its
-        // routes. Without a router this is not needed, because `follow_redirects` calls
-        // `visit_service` for each service that it reaches.
+        // chain, and that should be `service`. A router may send its first route to a different
+        // service, so visit `service` before following any route. Without a router, the only route
+        // starts at `service` anyway.
         compiler.visit_service(service)?;
         compiler.count_bytes(router.heap_bytes())?;
     }
@@ -273,8 +272,9 @@ impl<'a> Compiler<'a> {
     ) -> Option<Arc<ServiceSplitter>> {
         let is_split_to_itself = outer.last().copied() == Some(target.service.as_str());
         let applies = self.caller_speaks_http() && target.subset.is_empty() && !is_split_to_itself;
-        // Decode the service's configuration entries even if no splitter applies. The caller goes
-        // on to resolve `target`, and needs the service's `service-resolver` entry for that anyway.
+        // `entries_of` decodes the service's configuration entries and caches them. Calling it even
+        // if no splitter applies wastes nothing, because resolving `target` needs the same entries
+        // next.
         let entries = self.entries_of(&target.service);
         if applies {
             entries.splitter.clone()

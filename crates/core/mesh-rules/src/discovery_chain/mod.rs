@@ -30,8 +30,9 @@ pub use self::dependants::with_dependants;
 pub use self::response::shown;
 use crate::OVER_LIMIT;
 
-/// The memory limit for the computed configuration of one proxy, which fits a gateway with ten
-/// thousand services. Agents with more than 1 GiB of memory allow more.
+/// The memory limit for the computed configuration of one proxy, on an agent with up to 1 GiB of
+/// memory. On larger agents, the limit grows in proportion. This value is enough for a gateway with
+/// ten thousand services.
 ///
 /// Limiting the size of configuration entries is not enough, because their contents are copied for
 /// each host, subset and address of the proxy.

@@ -20,8 +20,9 @@ pub enum Variable {
     Address(Endpoint, AddressPart),
     Protocol,
     HostName,
-    /// The time when the request started, with a format that uses no specifiers other than `%s` and
-    /// `%3f`. An empty format means RFC 3339.
+    /// The time when the request started, with its format. An empty format means RFC 3339. Tribune
+    /// supports only the specifiers `%s` and `%3f`, and treats a variable with any other specifier
+    /// as unknown.
     StartTime(String),
     /// The value of the first of these headers that is present in the request.
     Header(Vec<String>),

@@ -31,10 +31,11 @@ pub struct Versions<'a> {
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     let mut merged = intentions_by_caller(versions.copy);
     for (caller, in_source) in intentions_by_caller(versions.source) {
-        // Decide whether the remote datacenter's intention for `caller` is stricter than the local
-        // one. If there is no local intention for `caller`, a wildcard intention or the default
-        // policy may be denying that caller. Adding the remote intention could then widen access,
-        // so in that case add it only if it is a deny.
+        // We are merging two datacenters' conflicting intentions, and must not grant new access. So
+        // take the remote intention for `caller` only if it is stricter than the local one.
+        //
+        // If there is no local intention for `caller`, a wildcard intention or the default policy
+        // may be denying that caller. In that case, take the remote intention only if it is a deny.
         let source_reach = Reach::of(&in_source);
         let allows_less = match merged.get(&caller) {
             Some(in_copy) => source_reach < Reach::of(in_copy),
@@ -89,12 +90,12 @@ pub fn without_deleted(
         !(is_removable && was_deleted(&caller.name, &caller.peer))
     });
 
-    // Build an entry that has the intentions in `kept`. `entry_of` takes two existing entries as
-    // candidates, and returns one of them unchanged if it has exactly those intentions. It tries
-    // the candidate in the field `source` first.
+    // Build an entry that has the intentions in `kept`. To avoid encoding a new entry, `entry_of`
+    // returns `source` or `copy` unchanged if one of them has exactly those intentions, and prefers
+    // `source`.
     //
-    // If no intention was removed, the result must be the original `entry`. So in that case, pass
-    // `entry` as the only candidate.
+    // If no intention was removed, pass no `source`, so that `entry` itself is returned. Callers
+    // compare the result with `entry` to see whether anything has changed.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),

@@ -80,8 +80,9 @@ fn is_same_intention(old: &IntentionSource, new: &IntentionSource) -> bool {
     }
 }
 
-/// Copies the creation time from the intention that is being replaced. A write by name also keeps
-/// the old id and metadata, so that a tool that manages the intention by id can still find it.
+/// Copies the creation time from the intention that is being replaced. If the client has identified
+/// the intention by its source and destination, `new` has no id. It then also gets the old id and
+/// metadata, so that a tool that manages the intention by id can still find it.
 fn inherit(new: &mut IntentionSource, old: IntentionSource) {
     new.legacy_create_time = old.legacy_create_time;
     if new.legacy_id.is_empty() {

@@ -322,8 +322,9 @@ fn is_covered_by_all_interfaces(address: &str, addresses: &BTreeSet<String>) -> 
 
 /// Returns true if a proxy must require TLS 1.3.
 ///
-/// This is also true if cipher suites are configured. Tribune does not apply that list, so a TLS
-/// 1.2 connection could use a forbidden suite. The list does not concern TLS 1.3.
+/// This is also true if the user has restricted the cipher suites. Tribune cannot enforce that
+/// list, so a TLS 1.2 connection could use a forbidden suite. The list applies only to TLS 1.2 and
+/// older, so requiring TLS 1.3 ensures that it is never violated.
 pub(super) fn needs_tls13(min_version: &Keyword<TlsVersion>, cipher_suites: &[String]) -> bool {
     *min_version == TlsVersion::V1_3 || !cipher_suites.is_empty()
 }

@@ -150,9 +150,9 @@ fn config_of_override(settings: &UpstreamOverride) -> RawConfig {
 /// Builds the `Config` map of a proxy or an upstream. Each item of `fields` gives a key, and the
 /// field of a configuration entry that supplies its value.
 ///
-/// Fields that the user did not specify are skipped. The test for that is `is_shown`, because
-/// `is_set` would also skip an optional field that the user has explicitly set to zero or to an
-/// empty value.
+/// Only the fields that would appear in the entry's JSON (`is_shown`) are included. That leaves out
+/// the fields that the user did not specify, but keeps an optional field that was explicitly set to
+/// zero.
 fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
     let given = fields.iter().filter(|(_, field)| field.is_shown());
     given

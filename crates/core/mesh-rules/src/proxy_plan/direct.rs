@@ -40,8 +40,8 @@ impl DirectName<'_> {
 /// `SERVICE[/SUBSET][@DATACENTER]`. The result stores that name in `Target::server_name`. The field
 /// is free for this use, because the client does not need a TLS server name for the mesh.
 pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
-    // The client calls the instances themselves, so the mesh's TLS settings for proxies do not
-    // apply.
+    // An xDS client without a sidecar connects straight to the service's instances, and not to
+    // their proxies. So the mesh's TLS settings for proxies do not apply.
     let needs_tls13 = false;
     let mut routing = Routing::new(inputs.entries, inputs.agent_memory_bytes, needs_tls13);
     let mut plan = Plan::default();

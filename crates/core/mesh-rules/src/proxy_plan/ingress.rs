@@ -280,9 +280,10 @@ fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressServic
         .map(|route| size::of_route(route, &builder.routing.targets));
     let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
     let host_name_bytes = routes.len() * item.hosts.heap_bytes();
-    // Add up the memory needed to give each of the service's host names its own copy of the routes.
-    // `Routing::site` has already reserved memory for one set of routes. So the first host name
-    // costs only the header rules that the gateway adds, and each further one costs a full copy.
+    // Each of the service's host names gets its own copy of the routes, extended by the header
+    // changes that the gateway's entry configures for the service (`header_bytes`). Memory for one
+    // copy without those changes is already reserved. So the first host name adds only
+    // `header_bytes`, and each further one adds a full copy.
     let further_hosts = item.hosts.len().saturating_sub(1);
     header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }

@@ -69,9 +69,9 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
 fn add_inbound(builder: &mut Builder<'_>) {
     let service = &builder.registration.service;
     let port = builder.proxy.local_service_port;
-    // Without a `local_service_port`, the proxy cannot pass incoming calls to the application, so
-    // those calls fail. Warn about that, but add the inbound listener anyway, so that the port in
-    // the proxy's registration is open.
+    // Without a `local_service_port`, the proxy cannot pass incoming calls to the application. That
+    // is fine for a service that only makes calls, so just warn. Add the inbound listener anyway,
+    // because a TCP health check of the proxy's registered port would otherwise fail.
     if port == 0 {
         builder.warn("this service can only make calls: to take any, set local_service_port");
     }

@@ -48,9 +48,10 @@ impl CallPath {
             })
         })?;
 
-        // `chosen` is the first route that can carry calls to `service`. Its listener may have more
-        // routes for the same upstream, for example for other HTTP paths. Include those routes too,
-        // so that the result lists every group of instances that a call can reach.
+        // `chosen` is the first route that can carry calls to `service`, and the `CallPath` that we
+        // return describes its listener. That listener may have more routes for the same upstream,
+        // for example for other HTTP paths. Include those routes too, so that the `CallPath` lists
+        // every group of instances that a call to the listener can reach.
         let sibling_routes = routes.iter().filter(|live| {
             live.listener.address == chosen.listener.address
                 && live.route.service == chosen.route.service
@@ -61,10 +62,12 @@ impl CallPath {
                 .map(|failover| failover.into_iter().cloned().collect())
                 .collect()
         } else {
-            // The proxy has no route for `service` itself, and reaches it only through the routes
-            // of a different service. The result must describe only `service`, so keep just the
-            // targets (groups of instances) that belong to it. Make each of them a separate choice,
-            // because the failover order of these routes was configured for the other service.
+            // `choices` lists the groups of instances (targets) that a call to `service` can reach.
+            // Each inner list is one failover order.
+            //
+            // Here, the proxy reaches `service` only through the routes of a different service.
+            // Keep just the targets that belong to `service`. Put each into a list of its own,
+            // because the routes' failover order was configured for the other service.
             splits
                 .flatten()
                 .filter(is_wanted_service)

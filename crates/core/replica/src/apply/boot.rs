@@ -72,8 +72,9 @@ pub fn boot(
             }
             restored
         }
-        // Without a snapshot there is no member list to check. But if the stored Raft vote is for a
-        // server that this one does not know, the log must belong to another server.
+        // Without a snapshot, we cannot check that this server is a member of the cluster that
+        // wrote the log. But if the stored Raft vote is neither for this server nor for one of the
+        // configured voters, the log must belong to another server.
         None if voted_for_unknown_server => {
             return Err(BootError::OtherServer(config.id));
         }
@@ -87,11 +88,13 @@ pub fn boot(
     Ok(Replica::new(config, now, restored, hard_state, entries)?)
 }
 
-/// Tries to find the Raft id of the server that wrote this log, for a cluster with a single server.
+/// Tries to find the Raft id of the server that wrote this log, for example because the file with
+/// the server's identity was lost. The result is reliable only if the log comes from a cluster with
+/// a single server.
 ///
 /// If the log has a snapshot, this returns the only member that the snapshot lists, or `None` if
-/// there are several. Without a snapshot, the members are unknown, so this returns the server that
-/// the writer last voted for. In a cluster with several servers, that may not be the writer.
+/// there are several. Without a snapshot, this returns the server that the writer last voted for,
+/// since a lone server votes for itself.
 pub fn writer(recovered: &RecoveredLog) -> Option<u64> {
     match &recovered.snapshot {
         Some((meta, _)) => {

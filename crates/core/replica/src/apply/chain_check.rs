@@ -34,7 +34,9 @@ const DECIDE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct ChainCheck {
     /// On a follower, the hash of the leader's state, as sent in its latest heartbeat.
     received_hash: Option<StateHash>,
-    /// On a follower, the hash of its own state at the log index that the leader's heartbeat names.
+    /// On a follower, the hash of its own state, for comparison with the leader's hash in
+    /// `received_hash`. Hashes are comparable only at the same log index, so this one is taken at
+    /// the index that the leader's heartbeat names.
     follower_hash: Option<StateHash>,
     /// On the leader, the current round of comparing its state hash with those of the followers.
     round: Option<Round>,
@@ -81,7 +83,9 @@ impl ChainCheck {
         }
     }
 
-    /// Records the state hash that a heartbeat or a heartbeat response carries.
+    /// Servers compare hashes of their applied log entries, to detect a server whose state has
+    /// diverged. This records the hash in a heartbeat or a heartbeat response. A follower only
+    /// stores the leader's hash here, and compares it later in `verify`.
     ///
     /// # Errors
     /// Fails if this server is the leader, and a majority of the voters agrees on a different hash.

@@ -35,9 +35,10 @@ pub(crate) struct Compaction {
     /// The number of changes since the last snapshot was started, not counting changes to the KV
     /// store. They are tracked because they take much longer to replay than KV writes.
     slow_changes: u64,
-    /// When a snapshot write starts, the counter `slow_changes` is reset to zero, and its old value
-    /// is saved here. If the write fails, the value is added back, so that those changes count
-    /// towards the next snapshot.
+    /// `slow_changes` counts the changes that are slow to replay at a restart, and a snapshot is
+    /// due once there are many. When a snapshot write starts, that counter is reset to zero, and
+    /// its old value is saved here. If the write fails, the value is added back, so that a snapshot
+    /// is still due.
     covered_slow_changes: u64,
     /// True while a snapshot is being written.
     is_writing: bool,
@@ -100,8 +101,9 @@ impl Compaction {
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
-                // These two events do not bring the next snapshot closer. KV writes are fast to
-                // replay at a restart, and `JournalTurned` changes no data.
+                // These two events do not count as changes that are slow to replay at a restart. KV
+                // writes replay quickly, and lead to a snapshot through the size of the log
+                // instead. `JournalTurned` changes no data.
                 Event::Kv { .. } | Event::JournalTurned => 0,
                 // `Reset` is emitted in place of the individual events if there are more than
                 // `EVENTS_MAX`, or if the whole state was replaced.
@@ -130,10 +132,13 @@ impl Compaction {
         // A snapshot is due if the log has grown too large since the last snapshot, however few
         // entries it has.
         let is_log_too_large = self.log_bytes >= self.log_bytes_max(config);
-        // Decide whether a snapshot would make the next restart noticeably faster. It would if the
-        // log has grown by half the size of the last snapshot. It also would if the log holds at
-        // least `slow_changes_max` changes to data other than the KV store, since those are slow to
-        // replay. Either reason counts only once the log has `snapshot_entries` new entries.
+        // Decide whether a snapshot would make the next restart noticeably faster. That requires at
+        // least `snapshot_entries` new log entries, which is a setting, and one of two conditions:
+        //
+        // - The log has grown by half the size of the last snapshot.
+        // - The log holds many changes to data other than the KV store, which are slow to replay.
+        //   The threshold, `slow_changes_max`, grows with the state, because a large snapshot is
+        //   expensive to write.
         let slow_changes_max = config
             .snapshot_entries
             .max(self.last_snapshot_bytes / SLOW_CHANGE_BYTES);
@@ -186,9 +191,9 @@ impl Compaction {
         self.log_bytes += self.covered_bytes;
         self.slow_changes += self.covered_slow_changes;
         let through = if is_disk_full { self.make_room() } else { None };
-        // Normally, wait for `RETRY_AFTER` before trying to write a snapshot again. But if old log
-        // entries are about to be deleted (`through` is `Some`), do not wait, because that may free
-        // enough disk space for the snapshot.
+        // Writing a snapshot has failed, so wait for `RETRY_AFTER` before the next attempt. But if
+        // old log entries are about to be deleted (`through` is `Some`), do not wait, because that
+        // may free enough disk space for the snapshot.
         if through.is_none() {
             self.not_before = now + RETRY_AFTER;
         }

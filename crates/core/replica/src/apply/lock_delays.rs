@@ -23,7 +23,8 @@ const OFFER_BYTES_MAX: usize = 256 << 10;
 /// A running lock delay, in the form in which it is sent to another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct LockDelay {
-    /// The key that nobody may lock.
+    /// A key that was locked by a session which has ended. Nobody may lock it until the lock delay
+    /// expires, so that the former holder has time to stop its work.
     pub key: Key,
     /// The time until the lock delay expires, in milliseconds.
     pub left_ms: u64,

@@ -33,11 +33,13 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
     let first_new_term = first_new_entry.map_or(u64::MAX, |entry| entry.term);
     commands.retain(|entry| entry.term < first_new_term);
 
-    // `commands` holds the entries that we are about to convert, because they seem to date from
-    // before an upgrade to data format 2. But a freshly installed server writes format 2 from the
-    // start, and its earliest entries can end up in this list too. Converting them would fail or
-    // corrupt them. So do nothing if there is no snapshot and all of them already decode as format
-    // 2.
+    // `commands` holds the entries from the Raft terms before the first `PutServer` command. They
+    // normally date from before an upgrade to data format 2, and must be converted.
+    //
+    // But a freshly installed server writes format 2 from the start, and may also have logged
+    // entries in a term before its first `PutServer`. Converting those would fail or corrupt them.
+    // So do nothing if the log has no snapshot in the old format, and all the entries already
+    // decode as format 2.
     let is_fresh_install = snapshot.is_none()
         && commands
             .iter()

@@ -37,11 +37,11 @@ const LIST_BYTES_MIN: usize = 4 << 10;
 /// answers.
 const LIST_BYTES_MAX: usize = 4 << 20;
 
-/// A list of keys is cached only if it is read twice without a change in between. To detect that,
-/// the cache remembers each recently listed key prefix with the index of its result.
+/// A KV list that changes between any two reads would only waste space in the cache. So a list is
+/// cached only once it has been read twice without a change in between. To detect that, the cache
+/// remembers the key prefix and the result's index of each recent list query.
 ///
-/// This is the memory limit for those prefixes, in bytes. It allows one prefix for every list that
-/// fits into the cache.
+/// This is the memory limit for those records, in bytes.
 const PREFIXES_BYTES_MAX: usize = 1 << 20;
 
 /// An answer whose bytes count towards the size of the cache until it is dropped.
@@ -236,8 +236,9 @@ pub(super) fn answer<S: ServerAccess>(
             .is_none_or(|computed| has_same_rows(&counted.answer.body, &computed.body))
     };
     if let Some(cached) = found.filter(matches_computed) {
-        // Free the query's compiled filter, which can be large. The cache may hold a clone of the
-        // query that shares the filter, and would keep it in memory.
+        // Free the query's compiled filter, which can be large. Clones of a query share one
+        // compiled filter, and `unload` frees it for all of them. Merely dropping `query` would not
+        // free it, because the cache may hold a clone as a key.
         query.unload();
         return cached;
     }
@@ -304,8 +305,9 @@ pub fn rows_bytes(body: &Body) -> usize {
     }
 }
 
-/// Estimates the memory that a catalog answer uses, as a number of rows of `ROW_BYTES` bytes each.
-/// A large item, such as a service instance, counts as several rows.
+/// Estimates the memory that a catalog answer uses, in units of `ROW_BYTES`. The estimate only
+/// counts items, and does not measure them. A node or a check counts as one unit, and a larger
+/// item, such as a service instance, as several.
 fn catalog_row_count(body: &CatalogBody) -> usize {
     match body {
         CatalogBody::TooCostly | CatalogBody::Address(_) => 0,

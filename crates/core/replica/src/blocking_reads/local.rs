@@ -8,8 +8,9 @@ use super::answer_cache::{AnswerCache, CountedAnswer};
 use super::waiters::Waiters;
 use super::{Resolver, Role, ServerAccess, View};
 
-/// A single-threaded store for the server data that request handlers need. `W` is the type of the
-/// handle that wakes a blocking query.
+/// A stand-in for a real server, against which tests and the simulator run reads on a single
+/// thread. It holds what a read needs: the current state, the answer cache and the waiting blocking
+/// queries. `W` is the type of the handle that wakes a blocking query.
 #[derive(Debug)]
 pub struct LocalServer<W> {
     /// The time since the server started. The test or the simulator sets it.

@@ -116,8 +116,9 @@ pub fn answer_query<S: ServerAccess>(server: &S, forwarded: RemoteQuery) -> Serv
         from,
         request,
     } = forwarded;
-    // The response echoes these fields. `process` identifies the run of the server that asks, and
-    // `at` is the oldest log position that it accepts for the answer.
+    // The response repeats `process`, `number` and `at`, so that the asking server can find the
+    // read that is waiting for it. `process` is a random id that changes when that server restarts,
+    // which lets it ignore answers to queries from before the restart.
     let QueryRequest {
         process,
         number,
@@ -220,9 +221,11 @@ pub fn announce<S: ServerAccess>(
 
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
         // Find the current index of this query's result, to decide which waiting clients to wake.
-        // Normally, run the query once here, and share the answer among those clients. For a
-        // catalog query with a filter, only look up the index of the last change to its data. The
-        // woken clients then run the query themselves.
+        // Normally, run the query once here, and share the answer among those clients.
+        //
+        // A query with a filter can be slow, and running it here would delay waking all other
+        // clients. So only look up the index of the last change to its data, and let the woken
+        // clients run the query themselves.
         let (index, answer) = match view.indexes(&group.query) {
             Some(indexes) if group.query.has_filter() => (indexes.change, None),
             _ => {

@@ -107,13 +107,15 @@ impl ReadRequest {
 
         match self.read.consistency {
             Consistency::Default if is_current => self.try_answer(server, &view),
-            // Even a stale read goes to the leader if this server has fallen too far behind. That
-            // is the case if its disk stores no new entries. It is also the case if this server has
-            // passed the leader's result for a write on to a client, but has not applied that write
-            // itself yet.
+            // Even a stale read goes to the leader in two cases:
             //
-            // `caught_up` does not rule that out. It only says that this server has caught up once
-            // since it started.
+            // - This server's disk cannot store new entries, so its state falls ever further
+            //   behind.
+            // - This server has confirmed a write to a client, but has not applied the write itself
+            //   yet. Clients must see their own writes, even in stale reads.
+            //
+            // Both can happen while `caught_up` is true, because that only says that the server has
+            // caught up once since it started.
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
                 self.ask_leader(server, &view)
             }
@@ -181,10 +183,11 @@ impl ReadRequest {
             {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
                     Ok(permissions) => self.permissions = permissions,
-                    // The leader has allowed the read, but this server's outdated state denies it.
-                    // A blocking query can wait on this server only with permissions from the local
-                    // state, because they are used to compute its next answer. So return the
-                    // leader's unchanged answer at once, as if the wait had timed out.
+                    // This server lags behind, so it has forwarded a blocking query to the leader.
+                    // The leader has allowed the query, but has nothing newer than what the client
+                    // already has. The query would normally wait here for a change. It cannot,
+                    // because this server's outdated ACL state denies it. So return the leader's
+                    // answer at once, as if the wait had timed out.
                     Err(_) => {
                         return ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())));
                     }
@@ -197,9 +200,9 @@ impl ReadRequest {
             // cannot compute a current result either, because a disk problem keeps it from storing
             // new log entries. So the read fails.
             //
-            // The leader's reply has no field for an error. The result is missing either because
-            // the caller lacks permission, or because it is too long. Check the permissions here to
-            // find out which of the two errors to return.
+            // The leader's reply does not say why the result is missing. Either the caller lacks
+            // permission, or the result was too long to send. Check the permissions here to find
+            // out which of those two errors to return.
             None if server.role().is_stuck() => {
                 let denial =
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
@@ -240,11 +243,11 @@ impl ReadRequest {
         }
     }
 
-    /// Returns the log position of the newest state that this read has examined. The simulator uses
-    /// it to check that the answer is correct.
+    /// Returns the log position of the last state that this read has examined itself. The simulator
+    /// uses it to check that the answer is correct.
     ///
-    /// A blocking query may be woken with an answer that another thread has computed from a later
-    /// state. This position does not include that state.
+    /// The answer can be newer than this position, because a blocking query may be woken with an
+    /// answer that another thread has computed.
     pub fn seen_at(&self) -> LogIndex {
         self.seen_at
     }

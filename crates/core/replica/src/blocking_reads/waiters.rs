@@ -240,11 +240,11 @@ impl<W> Waiters<W> {
     }
 
     /// Call this after waking the blocking queries that were affected by the changes from
-    /// [`Waiters::take_unannounced`].
+    /// [`Waiters::take_unannounced`]. It lets `Waiters` skip state changes that affect no waiting
+    /// query again.
     ///
-    /// Between the two calls, the record of which data each query depends on is being updated, and
-    /// cannot be trusted. So every new state change is queued during that time, even one that
-    /// affects no query. Without this call, that wasted work would go on.
+    /// Between the two calls, no change is skipped. Waking the queries updates the record of which
+    /// data each one depends on, so that record cannot be trusted in the meantime.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
@@ -255,9 +255,10 @@ impl<W> Waiters<W> {
         // that anything may have changed, and an ACL change may alter the permissions of any query.
         // So never ignore those events.
         let concerns_all = |event: &Event| matches!(event, Event::Reset | Event::Acl { .. });
-        // The set of data that a waiting query depends on is recomputed whenever a change affects
-        // the query. While earlier state changes are still queued or being processed, that set may
-        // be outdated. It then cannot be used to conclude that `events` affect no query.
+        // A change can alter which data a waiting query depends on. For example, a query for one
+        // session watches all sessions once its own is gone. So while earlier changes are still
+        // queued or being processed, our record of those dependencies may be outdated. It then
+        // cannot be used to conclude that `events` affect no query.
         let topics_may_change = self.is_announcing || self.unannounced.is_some();
         if topics_may_change || events.len() > CHECKED_EVENTS_MAX || events.iter().any(concerns_all)
         {

@@ -15,33 +15,36 @@ use uuid::Uuid;
 use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
 use crate::consul_members::{ConsulQuorum, ServingPolicy};
 
-/// The priority of a Tribune cluster for acting as the servers of Consul's client agents. If
-/// several Tribune clusters share one gossip pool, only the cluster with the highest priority may
-/// do so.
+/// A Tribune cluster's priority for acting as the servers of Consul's client agents. A gossip pool
+/// can contain several Tribune clusters, for example if one was started by mistake. Consul's agents
+/// cannot tell them apart, so only the cluster with the highest priority may serve them.
 ///
-/// The variants are listed from the lowest priority to the highest. If two clusters have the same
-/// variant, the earlier timestamp wins, which is why the timestamps are wrapped in `Reverse`.
+/// The variants are listed from the lowest priority to the highest. Some hold the time at which the
+/// cluster reached that priority. The earlier time wins a tie, which is why it is wrapped in
+/// `Reverse`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
-    /// The cluster does not compete with other Tribune clusters for serving Consul's client agents.
-    /// It has not begun a migration from Consul, and its servers have never advertised themselves
-    /// to those agents by gossip. Every other variant outranks this one.
+    /// The lowest priority: the cluster has shown no intention of serving Consul's client agents,
+    /// so it gives way to any Tribune cluster in the gossip pool that has. It has not begun a
+    /// migration from Consul, and has never announced its servers to those agents.
     #[default]
     None,
     /// The cluster is waiting to take over from Consul in a migration. While it waits, it rejects
     /// writes and hides its servers from Consul's agents.
     Reserved,
-    /// The cluster is ready to serve Consul's client agents. It becomes ready when its servers
-    /// advertise themselves to those agents by gossip, or when an operator tells it to replace
-    /// Consul's servers. The value is the wall time at which it first became ready, in
-    /// milliseconds.
+    /// The cluster is ready to serve Consul's client agents. It becomes ready when it announces its
+    /// servers to those agents by gossip, or when an operator tells it to replace Consul's servers.
+    ///
+    /// The value is the wall time at which it first became ready, in milliseconds. If two clusters
+    /// in a gossip pool are ready, only one may serve the agents, and `Reverse` makes the earlier
+    /// one win.
     Ready(Reverse<u64>),
-    /// The highest priority for serving Consul's client agents: those agents may already be using
-    /// this cluster, because its servers have advertised themselves while one of the agents was in
-    /// the gossip pool.
+    /// Consul's client agents may already be using this cluster, because it has announced its
+    /// servers to them by gossip while one of them was in the pool. This is the highest priority,
+    /// so that another Tribune cluster in the same pool cannot take those agents over.
     ///
     /// The value is the wall time at which this first happened, in milliseconds. If two clusters
-    /// have this priority, the one with the earlier time wins.
+    /// have this priority, the earlier one keeps the agents.
     Held(Reverse<u64>),
 }
 
@@ -51,9 +54,9 @@ pub enum Claim {
 /// it.
 const STRONGEST_CLAIM: Claim = Claim::Held(Reverse(0));
 
-/// Describes how a Tribune server currently relates to the Consul agents in its gossip pool, for
-/// example whether it advertises itself to them. It is only determined once the server has caught
-/// up with the Raft log.
+/// The facts from which `Claim::next` works out whether Consul's agents may be using this Tribune
+/// cluster as their servers. A server collects them only once it has caught up with the Raft log,
+/// because `policy` comes from the replicated state and could be outdated until then.
 #[derive(Clone, Copy, Debug)]
 pub struct ServingState {
     pub policy: ServingPolicy,
@@ -63,50 +66,52 @@ pub struct ServingState {
 }
 
 impl Claim {
-    /// Returns this cluster's updated priority for serving Consul's client agents. If several
-    /// Tribune clusters share a gossip pool, only the one with the highest priority serves those
-    /// agents.
+    /// Returns this cluster's updated `Claim`, its priority for serving Consul's client agents. If
+    /// a gossip pool contains several Tribune clusters, only the one with the highest priority
+    /// serves those agents.
     ///
-    /// The priority rises when the cluster becomes ready for the agents, and again when they may
-    /// have begun to use it. It falls only when the agents have been handed back to Consul's
-    /// servers.
+    /// The priority rises to `Ready` when the cluster can serve the agents. It rises to `Held` once
+    /// they may be using the cluster, so that no other cluster takes them over. It falls only when
+    /// the agents have been handed back to Consul's servers.
     ///
-    /// As `self`, pass the highest priority that any server of this cluster announces by gossip.
-    /// Otherwise a server that has just joined would not take over the priority that its cluster
-    /// already has.
+    /// `self` is the priority so far. Pass the highest one that any server of this cluster
+    /// announces by gossip, so that a server which has just joined does not start from the lowest.
     #[must_use]
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
         let consul_can_elect = serving.policy.consul_quorum == ConsulQuorum::Electable;
         let earned = match serving.policy.mode {
-            // This cluster hides from Consul's agents, and Consul's own servers can elect a leader,
-            // so the agents use those servers. The cluster must then not keep a priority that says
-            // the agents use it. Reset the priority to `Reserved`, which only says that the cluster
-            // waits to take over from Consul.
+            // In the mode `Withdrawn`, this cluster does not announce its servers to Consul's
+            // agents. Consul's own servers can elect a leader, so the agents are using those. Lower
+            // our claim to the agents to `Reserved`, which only says that we are waiting to take
+            // over from Consul. A stronger claim would keep any other Tribune cluster in the gossip
+            // pool from serving them.
             //
             // Return early, because the `max` at the end of this function would prevent the
             // decrease.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
-            // This cluster hides from Consul's agents while it waits to replace Consul's servers.
-            // If several Tribune clusters compete to serve those agents, `Reserved` makes this one
-            // lose to any cluster that is ready to serve them.
+            // In the mode `Withdrawn`, this cluster is waiting to replace Consul's servers, and
+            // does not serve Consul's agents yet. That earns it only the low priority `Reserved`.
+            // If the gossip pool contains another Tribune cluster that is ready for those agents,
+            // that cluster gets to serve them.
             Some(Mode::Withdrawn) => Claim::Reserved,
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
-            // No migration from Consul has begun, so the cluster has no mode. This server does not
-            // advertise itself to Consul's agents either. The cluster thus has no reason to compete
-            // with other Tribune clusters for serving those agents.
+            // `mode` is `None` if no migration from Consul has begun. This server does not announce
+            // itself to Consul's agents as one of their servers either. So nothing suggests that
+            // this cluster is meant to serve those agents, and it makes no claim to them.
             None if !serving.is_offered => Claim::None,
-            // This cluster can answer Consul's agents, but this server has no sign that any of them
-            // uses it. So the cluster gets the priority `Ready`. That includes the mode `Standby`,
-            // in which the cluster refuses writes but still answers reads.
+            // This cluster is able to serve Consul's agents, but there is no sign that any of them
+            // uses it yet. A cluster in the mode `Standby` counts as able too, because it still
+            // answers reads, although it refuses writes.
             None | Some(Mode::Serving | Mode::Standby) => Claim::Ready(Reverse(wall_ms)),
         };
         self.max(earned)
     }
 }
 
-/// The value of the gossip tag [`SERVES_CONSUL`]. If several Tribune clusters share a gossip pool,
-/// only one of them may serve Consul's agents. Each server announces its cluster's priority in this
-/// tag, and the highest priority wins.
+/// The value of the gossip tag [`SERVES_CONSUL`]. If a gossip pool contains several Tribune
+/// clusters, only one of them may act as the servers of Consul's agents. Each server announces its
+/// cluster's `Claim` in this tag, which says whether the cluster is ready for those agents or
+/// already in use by them. The strongest claim wins.
 ///
 /// The server also saves the value on disk, so that it survives a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

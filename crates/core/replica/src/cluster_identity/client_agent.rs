@@ -138,12 +138,14 @@ impl OwnCluster {
         is_as_large.then_some(candidate)
     }
 
-    /// If all servers of the agent's cluster `own_id` are gone, the agent may move to a cluster
-    /// that has replaced it. This returns how many live servers the replacement must have, which is
-    /// the number of servers in `own_id`. A smaller cluster may just be one server that lost its
-    /// data and started anew.
+    /// If all servers of the agent's cluster `own_id` have failed, the agent may move to a cluster
+    /// that has replaced it. This returns how many live servers the replacement must have. A
+    /// cluster that is smaller than the old one may just be one server that lost its data and
+    /// started anew.
     ///
-    /// Servers that gossip no cluster id are counted too, because they may belong to `own_id`.
+    /// The old cluster's size is estimated from the failed servers that gossip still lists, and
+    /// from the size that the agent remembers. A server that announces no cluster id is assumed to
+    /// belong to the old cluster.
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
@@ -157,26 +159,29 @@ impl OwnCluster {
         }
     }
 
-    /// Moves this agent to the cluster `successor`.
+    /// Makes this agent a member of the cluster `successor`, and switches to that cluster's
+    /// servers. This is done when all servers of the agent's own cluster are gone, and `successor`
+    /// has replaced them.
     fn replace(&mut self, successor: ClusterId, members: &Members, datacenter: &str) {
         let is_still_in_pool = |cluster| {
             pool_servers(members, datacenter)
                 .iter()
                 .any(|server| server.has_uuid_of(cluster))
         };
-        // `earlier` is the cluster to which the agent returns if that cluster's servers come back.
-        // Remember the cluster that the agent is leaving there.
+        // The agent is moving to `successor` because the servers of its old cluster, `self.id`, are
+        // gone. Save the old cluster in `earlier`, so that the agent returns to it if those servers
+        // come back.
         //
-        // If the agent has moved before, `earlier` already names a cluster, and only one can be
-        // remembered. Overwrite it only if gossip still lists a server of the cluster that the
-        // agent is leaving. Otherwise, nothing suggests that this cluster is more likely to come
-        // back than the remembered one.
+        // If the agent has moved before, `earlier` is already set, and only one cluster can be
+        // remembered. Overwrite it only if gossip still lists a server of `self.id`, which suggests
+        // that `self.id` is the more likely one to come back.
         if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
         self.id = Some(successor);
-        // `size` is the number of servers in the agent's cluster, and `update` normally only raises
-        // it. Reset it, so that the count from the old cluster does not carry over to the new one.
+        // `size` remembers how many servers the agent's cluster has had, and does not drop when
+        // servers fail. The agent has just moved to `successor`, so reset the count, and let
+        // `update` count that cluster's servers.
         self.size = 0;
         self.update(members, datacenter);
     }
@@ -356,12 +361,13 @@ impl Replacement {
         own_cluster.update(members, datacenter);
         let servers = pool_servers(members, datacenter);
         // If the agent's cluster is gone, the agent may move to another one, but only if
-        // `retry_join` has contacted a server of the other cluster. `joined_names` lists the
-        // servers that `retry_join` has contacted.
+        // `retry_join` has led it to a server of that cluster. The operator has configured those
+        // addresses, so a cluster that answers there is probably the intended replacement.
+        // `joined_names` lists the servers that `retry_join` has contacted.
         //
         // Clear the list while the agent's own cluster has a live server. A contact made during
-        // that time is no evidence that the cluster was replaced. It may just have been with a new
-        // server that was about to join the agent's own cluster.
+        // that time may just have been with a new server that was about to join the agent's own
+        // cluster.
         if own_cluster
             .id
             .is_some_and(|id| has_live_server(&servers, id))

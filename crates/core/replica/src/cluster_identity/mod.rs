@@ -40,8 +40,9 @@ pub enum ClusterTag {
     Unknown,
     /// The agent is a server that has no data, and has not joined or started a cluster yet.
     Empty,
-    /// The agent belongs to a cluster that is only a few minutes old and has no user data. Its
-    /// servers may still discard that cluster, and join an existing one that they find in the pool.
+    /// The agent belongs to a cluster that is only a few minutes old and has no user data. If its
+    /// servers find an established cluster in the pool, they may still delete their own Raft state
+    /// and join that cluster instead.
     New(ClusterId),
     /// The agent belongs to this cluster, and the cluster is there to stay.
     ///
@@ -161,10 +162,9 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     let [own_name, other_name] = names;
     let own_cluster = ClusterTag::of(members.get(own_name)?).cluster()?;
     let other_cluster = ClusterTag::of(members.get(other_name)?).cluster()?;
-    // Compare only the clusters' UUIDs, and ignore `recoveries`, the number of times that an
-    // operator has rebuilt the cluster. A difference in that number is handled elsewhere. Client
-    // agents adopt the higher number by themselves, and servers deal with it when they exchange
-    // `Hello` messages.
+    // Compare only the clusters' UUIDs. Ignore `recoveries`, which counts how often an operator has
+    // rebuilt the cluster from the data of one surviving server. An agent with a lower count has
+    // only missed such a recovery, and does not belong to an unrelated cluster.
     if own_cluster.id == other_cluster.id
         || will_join(members, own_cluster, other_cluster)
         || will_join(members, other_cluster, own_cluster)
@@ -180,8 +180,9 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
 /// server.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
-        // No server of `cluster` is alive. Client agents that have lost all their servers can move
-        // to a replacement cluster automatically, so we expect them to join `other`.
+        // Return true, because the agents of `cluster` should move to the cluster `other` without
+        // an operator's help. They have no live server left, and client agents in that situation
+        // can switch to a replacement cluster by themselves.
         [] => true,
         // `cluster` has a single live server, is only minutes old, and has no user data, so it was
         // probably started by mistake. That server will discard it and join `other`, provided that
@@ -241,11 +242,14 @@ pub(crate) fn choose(
         .into_iter()
         .filter(|(_, tally)| tally.servers > 0)
         .max_by_key(|(cluster, tally)| {
-            // Rank the clusters that an agent could join. A newly started cluster without data may
-            // soon disappear, because its servers discard it if they find an existing cluster. So a
-            // cluster that is unlikely to disappear (`will_last`) ranks higher, even if it has
-            // fewer agents. The cluster id breaks any remaining tie, so that all agents choose the
-            // same cluster.
+            // Rank the clusters that an agent could join, so that it avoids one that may soon
+            // disappear. A cluster that keeps its data only in memory ranks lowest. A new, empty
+            // cluster may be abandoned by its servers if they find an existing one. So next, prefer
+            // a cluster that is past that stage, or that has too many servers to be an accident
+            // (`will_last`).
+            //
+            // Only then does the number of agents count. The cluster id breaks any remaining tie,
+            // so that all agents choose the same cluster.
             let will_last = tally.is_established || tally.servers >= SERVERS_USUAL;
             (
                 !cluster.is_temporary,
@@ -263,8 +267,9 @@ pub(crate) fn choose(
 #[derive(Default)]
 struct ClusterTally {
     servers: usize,
-    /// True if one of the cluster's servers reports that the cluster has user data or is more than
-    /// a few minutes old.
+    /// True if one of the cluster's servers reports that it will not abandon the cluster to join
+    /// another one. That is so once the cluster has user data or is more than a few minutes old.
+    /// Agents prefer to join such a cluster.
     is_established: bool,
     has_live_server: bool,
     /// The number of agents, including the servers.

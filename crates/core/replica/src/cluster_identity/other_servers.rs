@@ -31,14 +31,16 @@ pub struct OtherServers {
     /// If gossip lists no server of that cluster, the set holds the cluster's id instead.
     pub preferred: BTreeSet<String>,
     /// The id of another Tribune cluster that Consul's client agents were using before this server
-    /// restarted. It becomes `None` once gossip lists a server of that cluster again.
+    /// restarted, if gossip has had no news of that cluster since.
     ///
     /// While the field is set, this server does not advertise itself to Consul's agents. The other
     /// cluster may only be down briefly, and the agents would end up using two clusters at once
-    /// when it returns.
+    /// when it returns. Once gossip lists one of its servers, this becomes `None`, and the
+    /// clusters' announced priorities decide as usual which of them serves the agents.
     pub awaited: Option<Uuid>,
-    /// This cluster's priority when several Tribune clusters compete to serve Consul's agents. If
-    /// the servers of this cluster announce different priorities, the highest one counts.
+    /// The strongest `Claim` that any server of this cluster announces. It says whether the cluster
+    /// is ready for Consul's agents or already in use by them. If the gossip pool contains a second
+    /// Tribune cluster, only the one with the stronger claim may serve those agents.
     pub own_claim: Claim,
     /// True if the gossip pool lists a server that runs Consul rather than Tribune, even one that
     /// has failed or left.
@@ -50,8 +52,9 @@ pub struct OtherServers {
     pub were_met: bool,
 }
 
-/// One of the Tribune clusters in the gossip pool that could serve Consul's agents. Only one of
-/// them may do so.
+/// A Tribune cluster that could serve Consul's agents. A gossip pool can contain several, for
+/// example if one was started by mistake. Only one may serve the agents, because they would
+/// otherwise spread their requests over clusters with different data.
 ///
 /// `servers` includes failed servers, because they are expected to come back, but not those that
 /// have left.
@@ -65,9 +68,12 @@ struct Contender {
 }
 
 impl OtherServers {
-    /// Scans the gossip pool for servers of other clusters, and works out whether one of those
-    /// clusters should serve Consul's agents instead of this one. `own_name` is the name of this
-    /// server.
+    /// Scans the gossip pool for servers of other clusters, such as one that was started by
+    /// mistake. `own_name` is the name of this server.
+    ///
+    /// Also works out which Tribune cluster may serve Consul's agents, since they must not use two
+    /// at once. A cluster that the agents may already be using wins over one that is merely ready
+    /// for them.
     pub fn of(members: &Members, datacenter: &str, own_name: &str) -> OtherServers {
         let own_cluster = members.get(own_name).and_then(cluster_id_of);
         let own_tag = members
@@ -121,12 +127,13 @@ impl OtherServers {
             found.winner = Some(id);
             found.preferred = strongest.servers;
         } else if let Some(id) = found.awaited {
-            // Consul's client agents were using the Tribune cluster `id` before this server
-            // restarted, and gossip has no news of that cluster yet. Assume that it still serves
-            // those agents, so that our own cluster does not start to serve them too.
+            // Only one Tribune cluster in a gossip pool may serve Consul's agents. Before this
+            // server restarted, that was a different cluster, `id`, and gossip has no news of it
+            // yet. Assume that it still serves the agents. Recording it as the `winner` keeps this
+            // server from serving them too.
             //
-            // Diagnostics show `preferred` to the operator as the servers that the agents use. We
-            // do not know those servers' names, so store their cluster's id instead.
+            // `preferred` normally names the winner's servers, for diagnostics. We do not know
+            // their names, so store the cluster's id instead.
             found.winner = Some(id);
             found.preferred = [id.to_string()].into();
         }
@@ -136,13 +143,15 @@ impl OtherServers {
     /// True while a new cluster must not answer Consul's agents, because it has seen another
     /// cluster's servers in the gossip pool. The other cluster may hold the real data, and the
     /// agents would read an empty catalog and KV store here. This lasts until the leader has stored
-    /// a `mode`, which says whether this cluster may be used.
+    /// a `mode`, which from then on determines whether the cluster answers.
     ///
-    /// A cluster that had already offered to serve Consul's agents is exempt, because it would
-    /// otherwise cut off agents that depend on it.
+    /// Returns false if this cluster had already announced itself to Consul's agents before it saw
+    /// the other servers, because the agents may depend on it.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
-        // `mode` says whether this cluster may be used or must stay in standby. It is `None` until
-        // the leader has stored that decision.
+        // `mode` is `None` until the leader has stored whether this cluster accepts requests. Until
+        // then, return true, so that Consul's agents are refused, if the gossip pool has shown us
+        // another cluster that may hold the real data. Do not refuse them if `own_claim` shows that
+        // this cluster has already offered to serve them.
         let has_decided = mode.is_some();
         let has_met_other_servers = self.were_met;
         !has_decided && has_met_other_servers && self.own_claim == Claim::None
@@ -159,12 +168,13 @@ fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     Some((cluster_id_of(member)?, tag.claim))
 }
 
-/// Returns true if this cluster must let a rival Tribune cluster serve Consul's client agents.
-/// `own_claim` is our priority for serving them, and `strongest_claim` is the rival's.
+/// A gossip pool can contain several Tribune clusters, but only one may serve Consul's client
+/// agents. Returns true if this cluster must leave them to a rival. `own_claim` is our priority for
+/// serving them, and `strongest_claim` is the rival's.
 ///
-/// The caller has already ranked the rival first, using tie-breakers if the priorities are equal.
-/// With equal priorities, we give way only if both clusters are ready to serve the agents or
-/// already do. If neither is that far, there is no conflict to resolve.
+/// Call this only if the rival has a higher priority, or has won the tie-break between equal
+/// priorities. Losing a tie-break matters only if both clusters are ready to serve the agents or
+/// already do. Otherwise neither is trying to serve them, and this returns false.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
     strongest_claim > own_claim || wants_to_serve

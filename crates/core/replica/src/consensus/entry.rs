@@ -45,7 +45,8 @@ pub(super) fn raft_entry(entry: &LogEntry) -> Entry {
 /// they have reached.
 #[derive(Default)]
 pub(super) struct UnsyncedBytes {
-    /// Bytes that were proposed to the `raft` crate since the last poll.
+    /// Bytes that were proposed to the `raft` crate, but that `Consensus::poll` has not yet
+    /// collected for writing to the disk.
     pub proposed_bytes: usize,
     /// Bytes in the batch that the disk will write next.
     pub pending_bytes: usize,

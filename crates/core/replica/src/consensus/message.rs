@@ -177,8 +177,9 @@ impl RaftMessage {
         let body = match kind {
             MessageKind::Snapshot => MessageBody::SnapshotOffer(Box::new(SnapshotOffer {
                 raft,
-                // The current lock delays are not known here. `ReplicatedLog::poll` adds them
-                // before the message is sent.
+                // A follower that installs a snapshot skips the log entries that started the
+                // running lock delays, so the offer must list those delays. They are not known
+                // here. `ReplicatedLog::poll` adds them before the message is sent.
                 lock_delays: Vec::new(),
             })),
             _ => MessageBody::Raft(raft),
@@ -254,8 +255,11 @@ struct AppendKey {
 }
 
 impl SentEntries {
-    /// Forgets which appends and acknowledgements were sent, so that they are not dropped as
-    /// duplicates if Raft sends them again. Call this at each tick.
+    /// Forgets which appends and acknowledgements were sent. Call this at each tick.
+    ///
+    /// The `raft` crate can produce the same message many times in a row, and `without_repeated`
+    /// drops the repeats to save traffic. Forgetting the sent messages lets a real retransmission
+    /// through, in case the first message was lost.
     pub fn tick(&mut self) {
         *self = SentEntries::default();
     }

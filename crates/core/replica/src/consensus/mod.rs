@@ -106,8 +106,9 @@ pub(crate) struct Consensus {
     pending: Batch,
     /// The number of the last `Ready` in the `pending` batch.
     pending_number: u64,
-    /// The number of the last `Ready` in the batch that the disk is writing, or `None` if the disk
-    /// is idle. `start_batch` takes it from `pending_number`.
+    /// The number of the last `Ready` whose entries the disk is writing, or `None` if the disk is
+    /// idle. When the write finishes, `persisted` reports this number to the `raft` crate as
+    /// durable.
     in_flight_number: Option<u64>,
     /// The size of the log entries that are not on the disk yet. They are counted in three groups:
     /// entries that were just proposed to Raft, entries that wait for the next disk write, and
@@ -479,8 +480,9 @@ impl Consensus {
     /// Starts a read index request: the leader has a quorum confirm its leadership and reports its
     /// commit index. The result appears in `ConsensusOutput::reads` under the same `number`.
     pub fn confirm_read(&mut self, number: u64) {
-        // The leader tells the reads of all servers apart only by this context, so the context
-        // includes the server's id.
+        // The `raft` crate identifies a read index request by an opaque byte string, its context.
+        // The leader handles the requests of all servers, and two servers may use the same
+        // `number`. So the context also includes this server's id.
         let context = [self.node.raft.id.to_be_bytes(), number.to_be_bytes()].concat();
         self.node.read_index(context);
     }
@@ -527,7 +529,9 @@ impl Consensus {
             .trim(applied, lowest_last_index.unwrap_or(applied));
     }
 
-    /// Returns the work that is due now.
+    /// Collects what Raft needs the caller to do: the entries to write to the disk, the committed
+    /// entries to apply, the confirmed reads to answer, and the messages to send. `applied` is the
+    /// index of the last entry that the caller has applied.
     pub fn poll(&mut self, applied: u64) -> ConsensusOutput {
         let mut output = ConsensusOutput::default();
         self.node.advance_apply_to(applied);
@@ -540,7 +544,10 @@ impl Consensus {
             if !self.pending.is_empty() {
                 output.append = Some(self.start_batch());
             } else if self.pending_number > 0 {
-                // Nothing has to be written, so every `Ready` so far counts as durable.
+                // The disk is idle and nothing is waiting to be written, so everything that Raft
+                // has asked us to store is durable. A `Ready` that needed no write must still be
+                // reported as persisted, and no disk write will finish to do that. So report it
+                // here.
                 self.set_persisted(self.pending_number);
             }
         }
@@ -554,7 +561,8 @@ impl Consensus {
     fn send_proposed_entries(&mut self) {
         let proposed_bytes = std::mem::take(&mut self.unsynced.proposed_bytes) as u64;
         if proposed_bytes > 0 && self.is_elected() {
-            // Each broadcast sends a follower one message of at most `MESSAGE_BYTES_MAX`.
+            // One call of `bcast_append` sends each follower at most `MESSAGE_BYTES_MAX` bytes. So
+            // call it as often as is needed to send all the proposed entries.
             let message_count = proposed_bytes.div_ceil(MESSAGE_BYTES_MAX);
             for _ in 0..message_count {
                 self.node.raft.bcast_append();
@@ -628,9 +636,11 @@ impl Consensus {
         batch
     }
 
-    /// True if a message may be sent before the current batch is durable, because it says nothing
-    /// about the log and its term is already durable. Without this exception, a server with a slow
-    /// disk would look dead.
+    /// True if `message` may be sent without waiting for the disk. A follower's messages normally
+    /// wait until its pending writes are durable. That is not needed for a message that says
+    /// nothing about the log, such as a heartbeat response, provided that its term is durable. If
+    /// heartbeat responses waited for a slow disk, the leader would think that the follower had
+    /// failed.
     fn may_leave_now(&self, message: &ServerMessage) -> bool {
         let MessageBody::Raft(raft) = &message.body else {
             return false;
@@ -646,8 +656,9 @@ impl Consensus {
         }
     }
 
-    /// Only a new term or vote must be durable at once. A new commit index waits for the next
-    /// batch.
+    /// Records Raft's new term, vote and commit index in memory. `must_sync` forces a disk write,
+    /// which Raft requires for a new term or vote. A new commit index alone is not worth a write,
+    /// and is saved along with the next log entries.
     fn update_hard_state(&mut self, hard_state: &RaftHardState, must_sync: bool) {
         let tail = self.node.mut_store();
         tail.hard_state = hard_state.clone();

@@ -86,12 +86,15 @@ struct PendingRead {
 }
 
 impl Reads {
-    /// `random` makes the batch numbers differ from those used before a restart, because answers
-    /// to the old requests may still arrive.
+    /// Reads are confirmed in batches, with one numbered read index request for each batch. Pass a
+    /// `random` value, from which the numbers are derived. They must differ from those used before
+    /// a restart, because answers to the old requests may still arrive.
     pub fn new(random: u64) -> Reads {
         Reads {
             process: random,
-            // Halving leaves room to count upwards without an overflow.
+            // Read index requests are numbered upwards from a random value, so that a late answer
+            // to a request from before a restart matches no new one. Halve the value, so that the
+            // numbers have room to grow without overflowing.
             last_batch_number: random / 2,
             ..Reads::default()
         }
@@ -100,9 +103,10 @@ impl Reads {
     /// Adds a read that waits for the quorum until `deadline`.
     pub fn add(&mut self, request: RequestId, query: Bytes, deadline: Duration) {
         let fits = self.queries_bytes + query.len() <= QUERIES_BYTES_MAX;
-        // The query is kept so that it can be forwarded to the leader if this server is far behind.
-        // If the stored queries already use too much memory, store an empty query instead. The read
-        // is then never forwarded, and has to wait until this server has caught up.
+        // While the read waits for this server's state to be current, store its encoded query, so
+        // that the leader can answer it if this server turns out to be far behind. If the stored
+        // queries already use too much memory, store an empty query instead. The read is then never
+        // forwarded, and has to wait until this server has caught up.
         let query = if fits { query } else { Bytes::new() };
         self.queries_bytes += query.len();
         self.new.push(UnconfirmedRead {
@@ -202,8 +206,9 @@ impl Reads {
             read.ask_at = now + QUERY_WAIT;
             requests.push(QueryRequest {
                 process: self.process,
-                // Identify the query by the id of the client's read. The leader copies `number`
-                // into its response, which lets `receive` find the waiting read.
+                // This server is too far behind to answer a client's read, so it forwards the read
+                // to the leader. Send the read's id along. The leader copies it into its response,
+                // which lets `receive` find the waiting read.
                 number: request.0,
                 at: *needed_index,
                 remaining_ms,

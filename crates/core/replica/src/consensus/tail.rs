@@ -18,7 +18,9 @@ use super::ConsensusStart;
 use super::entry::raft_entry;
 use super::members::Members;
 
-/// The bytes of applied entries that every server keeps in memory, since it may lead next.
+/// The bytes of applied entries that every server keeps in memory. If a follower becomes the
+/// leader, it can send these entries to servers that are slightly behind, which would otherwise
+/// need a whole snapshot.
 const TAIL_BYTES_MIN: usize = 4 << 20;
 /// The maximum bytes of applied entries that a leader keeps in memory for followers that lack them.
 const TAIL_BYTES_MAX: usize = 32 << 20;
@@ -123,8 +125,9 @@ impl Tail {
     ///
     /// All followers already have the entries up to index `replicated`, so those are removed as
     /// soon as the entries in memory exceed `TAIL_BYTES_MIN`. A follower may still need later
-    /// entries, so they are removed only above `TAIL_BYTES_MAX`, or above `CATCH_UP_BYTES_MAX`
-    /// while a follower needs a snapshot. A cluster's only server keeps no applied entries at all.
+    /// entries, so they are removed only above `TAIL_BYTES_MAX`. While a follower fetches a
+    /// snapshot, that limit rises to `CATCH_UP_BYTES_MAX`, because the follower will need all
+    /// entries written in the meantime. A cluster's only server keeps no applied entries at all.
     pub fn trim(&mut self, applied: u64, replicated: u64) {
         let is_only_server = self.members.only().is_some();
         let bytes_max = if is_only_server {
