@@ -53,7 +53,7 @@ pub enum Fatal {
          again, and it copies the data of the others"
     )]
     OldData,
-    /// Another server runs with the same data directory.
+    /// Another server runs with a copy of this server's data directory.
     #[error(
         "the server at {address} runs with a copy of this data directory: if this is to be an \
          additional server, delete the directory, and start it with a name of its own"

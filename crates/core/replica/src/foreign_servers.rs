@@ -32,8 +32,8 @@ pub enum Refusal {
     Cluster {
         /// The number of servers in this server's own cluster.
         own: usize,
-        /// The number of servers in the refused server's cluster, as far as the refusing server
-        /// knows.
+        /// The number of known servers in the other server's cluster. The error message compares
+        /// the sizes of the two clusters, and suggests deleting data only in the smaller one.
         other: usize,
     },
     /// The cluster was recovered from one server's data, and the refused server has older data.
@@ -55,8 +55,8 @@ pub enum Refusal {
          them, delete its directory, and give it a name of its own"
     )]
     Copied {
-        /// Two servers run on copies of one data directory. This is the address of the one that may
-        /// keep running.
+        /// The address of the other server that uses the same data. That server keeps running,
+        /// normally because it was running first.
         address: String,
     },
     /// A running server has the same name, node ID or address as the refused server.
@@ -139,8 +139,11 @@ pub(crate) enum Comparison {
     Outdated(Fatal),
 }
 
-/// Compares the clusters of two servers. `servers` contains the number of servers in this server's
-/// cluster, followed by the number in the other's.
+/// Decides whether another server belongs to the same cluster as this one, from the `Hello`
+/// messages in which the two servers describe themselves.
+///
+/// `servers` holds the size of this server's cluster, and then the size of the other server's. The
+/// sizes are used only for the error message if the clusters differ.
 pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> Comparison {
     if own_hello.datacenter != other.datacenter {
         return Comparison::Refused(Refusal::Datacenter {
@@ -178,9 +181,12 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
 }
 
 /// Decides which of two server processes may keep running, if one runs on a copy of the other's
-/// data directory. A process that knows of a leader is preferred. If both or neither do, the one
-/// with fewer recorded starts (`boot_count`) is preferred: starting a copy of a running server
-/// counts one more start, so the original has the lower number.
+/// data directory.
+///
+/// A process that knows of a leader is preferred, because it is already working in the cluster. If
+/// both or neither do, the one with the lower `boot_count` is preferred. That counter is stored in
+/// the data directory and rises at each start, so a process that was started from a copy of a
+/// running server has the higher count.
 ///
 /// # Errors
 /// Returns [`Fatal::Copied`] if the other process is preferred, so that this one must stop.
@@ -189,8 +195,9 @@ pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fat
     // directory. Only one may keep running, or they could vote twice. Both compute the same ranks,
     // and the process with the lower rank wins.
     //
-    // `false` sorts before `true`, so a process that knows a leader has the lower rank. The random
-    // process id breaks a tie.
+    // A process that knows a leader comes first, since `false` sorts before `true`. Next comes the
+    // process that has recorded fewer starts, which is normally the original. The random process id
+    // breaks a tie.
     let rank = |hello: &Hello| (!hello.has_leader, hello.server.boot_count, hello.process);
     if rank(own_hello) < rank(other) {
         return Ok(());

@@ -75,8 +75,8 @@ pub(crate) struct Forwarding {
     early_answer_index: u64,
 }
 
-/// The leader's result for a forwarded write, which this server has not passed on to the client
-/// yet.
+/// The leader's result for a write that this server has forwarded. The result is held back briefly,
+/// so that this server can apply the write first and the client can then read what it wrote.
 #[derive(Debug)]
 struct HeldOutcome {
     arrived_at: Duration,
@@ -207,11 +207,12 @@ impl Forwarding {
         self.origin(self.last_sequence)
     }
 
-    /// Records that a request which this server executed itself, as the leader, is finished and
-    /// will not be retried. For a request that was forwarded to another leader, `remove` does that.
+    /// Marks the request with the id `origin` as answered. Call this when this server, as the
+    /// leader, has carried out the request itself instead of forwarding it. Later writes then tell
+    /// the cluster that the request will not be retried.
     ///
-    /// This does nothing if the request got its id (`origin`) from a client agent, because the
-    /// agent keeps track of its own requests.
+    /// A client agent assigns the ids of its own requests and tracks them itself, so this function
+    /// ignores ids that this server did not assign.
     pub fn end(&mut self, origin: Origin) {
         if origin.process == self.process {
             self.unanswered.remove(&origin.sequence);

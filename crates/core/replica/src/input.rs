@@ -30,8 +30,9 @@ pub enum Input {
     Read {
         /// The id that the answer will carry.
         request: RequestId,
-        /// The encoded query, which is sent to the leader if this server is far behind. Empty if
-        /// this server must answer the query itself.
+        /// The encoded query. If this server is far behind in applying the Raft log, it sends the
+        /// query to the leader instead of waiting. The caller can prevent that by leaving this
+        /// field empty, for example because the leader has already failed to return a result.
         query: Bytes,
     },
     /// Read or change data that is kept in the leader's memory instead of the log, such as the

@@ -41,9 +41,8 @@ pub enum MessageBody {
     /// A server's description of itself. The sender is usually that server, but may also be passing
     /// the message on.
     ///
-    /// If server A believes that server B belongs to another cluster, A's information may be
-    /// outdated. So A sends B's last `Hello` back to B, which makes B reply with a fresh one. Older
-    /// versions of Tribune do not reply.
+    /// By convention, sending a server its own `Hello` asks it for a fresh one. Servers use that to
+    /// check whether a server that seems to belong to another cluster still does.
     Hello(Box<Hello>),
     /// Tells the receiver that the sender refuses to have it in the cluster.
     Refuse {
@@ -112,7 +111,8 @@ pub enum LeaderAnswer {
         /// the result of the write.
         at: u64,
     },
-    /// The outcome of a change to data that only the leader holds, such as a session's renewal.
+    /// The outcome of a `Signal`, which is a request that the leader handles in memory, without a
+    /// log entry. Renewing a session is an example.
     Signal(SignalOutcome),
 }
 

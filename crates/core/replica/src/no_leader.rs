@@ -44,7 +44,9 @@ pub struct MissingVoters {
     /// The names and addresses of the voters that do not answer. They are not known to have lost
     /// their data, so restarting them may restore the majority.
     pub silent: Vec<(String, String)>,
-    /// The names of the voters in `silent` that still answer gossip, and still have their data.
+    /// The names of the voters that send no Raft messages, although gossip shows them as alive.
+    /// They are also listed in `silent`. A voter that announces by gossip that its data directory
+    /// is empty is not included.
     pub gossiping: Vec<String>,
     /// The names of the running voters that cannot write to disk, and therefore cannot vote.
     pub unwritable: Vec<String>,

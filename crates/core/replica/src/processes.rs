@@ -53,8 +53,9 @@ impl Process {
 /// process that uses the same Raft id from another address.
 #[derive(Debug)]
 struct Duplicate {
-    /// The time at which the second process with the same Raft id introduced itself, by sending the
-    /// message in `hello`.
+    /// When `hello` arrived from a process that uses the Raft id of an already known server. If the
+    /// known server's process keeps sending messages well after this time, both are running, so one
+    /// of them uses a copied data directory.
     since: Duration,
     hello: Hello,
 }
@@ -81,12 +82,13 @@ impl Processes {
     pub fn hear(&mut self, server: u64, process: u64, now: Duration) -> bool {
         match self.accepted.get_mut(&server) {
             Some(current) if current.id == process => current.heard_at = now,
-            // A different process, `current`, is already using the sender's Raft id. Ignore the
+            // The sender uses a Raft id that belongs to a different process, `current`. Ignore the
             // sender as long as `current` is still sending messages.
             //
-            // Also ignore the sender if a process at another address has claimed this Raft id
-            // (`duplicate`). `decide` must first work out whether the server has moved, or whether
-            // its data directory was copied.
+            // `current.duplicate` is set if this Raft id has been claimed from a second address,
+            // usually by the sender. Keep ignoring the sender in that case, until
+            // `Processes::decide` has worked out whether the server has moved or its data directory
+            // was copied.
             Some(current) if !current.is_gone(now) || current.duplicate.is_some() => {
                 return false;
             }

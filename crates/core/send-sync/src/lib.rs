@@ -70,9 +70,12 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
         .map(|index| format_ident!("field_{index}"))
         .collect();
 
+    // The explicit impls save build time, because the compiler need not inspect the fields wherever
+    // the struct must be `Send` or `Sync`.
+    //
     // SAFETY: `check_fields` is never called, but it compiles only if every field is `Send` and
-    // `Sync`. The compiler would then implement both traits anyway. The pattern has no `..`, so it
-    // cannot miss a field.
+    // `Sync`. So the impls claim nothing that the compiler would not infer. The pattern has no
+    // `..`, so it cannot miss a field.
     Ok(quote! {
         const _: () = {
             fn require_send_sync<T: ::core::marker::Send + ::core::marker::Sync>(_: &T) {}

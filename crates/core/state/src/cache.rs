@@ -34,8 +34,9 @@ impl<K, V, const SIZE_MAX: usize> Default for Cache<K, V, SIZE_MAX> {
 }
 
 impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
-    /// Looks up a key and returns what `read` extracts from its value. `read` should return `None`
-    /// for an outdated value, which then does not count as used.
+    /// Looks up a key and returns what `read` extracts from its value. A successful lookup protects
+    /// the value from eviction for a while. `read` should return `None` for an outdated value, so
+    /// that the value does not get that protection.
     pub fn find<T>(&mut self, key: &K, read: impl FnOnce(&mut V) -> Option<T>) -> Option<T> {
         if let Some(entry) = self.young.get_mut(key) {
             return read(&mut entry.value);

@@ -16,10 +16,10 @@ use crate::message::Hello;
 /// message is the oldest is forgotten.
 const MET_MAX: usize = 256;
 
-/// How long this server drops the messages of a server that has announced a different cluster id,
-/// or none, before it asks that server for its id again. The announcement may be outdated, so
-/// asking is necessary. The delay limits how often that happens, and gives a cluster that is just
-/// forming time to spread its id.
+/// This server drops the messages of any server that seems to belong to another cluster. That
+/// impression may be outdated, so while it drops them, it asks the sender for its current cluster
+/// id at this interval. The first question waits this long too, which gives a newly formed cluster
+/// time to spread its id.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 
 /// The servers from which this one has received a `Hello` message, including servers of other
@@ -49,9 +49,10 @@ impl MetServers {
     /// Stores the `Hello` message in which another server describes itself.
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
         let id = hello.server.raft_id;
-        // While this server ignores another server's messages, it periodically asks that server for
-        // a new `Hello`. `ignored_since` is the timer for that, so carry it over. If each incoming
-        // `Hello` reset the timer, it might never expire.
+        // If this server is dropping the sender's messages, `ignored_since` records since when.
+        // Keep that time, because it decides when the two servers next exchange their cluster ids.
+        // If each incoming `Hello` reset it, frequent `Hello` messages could put off that exchange
+        // for ever.
         let ignored_since = self.by_id.get(&id).and_then(|met| met.ignored_since);
         self.by_id.insert(
             id,

@@ -29,8 +29,9 @@ use crate::processes::Processes;
 /// A server counts as gone if no message from it has arrived for this long.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);
 
-/// The maximum number of remote servers about which this server keeps recent information, such as
-/// their `Hello` messages (self-descriptions).
+/// Servers that want to take part in a cluster introduce themselves with a `Hello` message. This is
+/// the maximum number of accepted servers, and also of refused servers, that this server keeps
+/// track of.
 const OTHERS_MAX: usize = 64;
 
 /// A new server with the name of an existing member may be that member after a restart, or a
@@ -85,8 +86,9 @@ pub(crate) struct Membership {
 struct Introduction {
     hello: Hello,
     received_at: Duration,
-    /// When this server first heard the remote server describe itself. If the remote server
-    /// restarts, this time is reset.
+    /// When the first `Hello` message arrived from the other server since its last start. If that
+    /// server has the same name as a member, this time helps to tell whether the two have been
+    /// running at once, or whether one has replaced the other.
     first_received_at: Duration,
 }
 
@@ -99,8 +101,9 @@ impl Membership {
     }
 
     /// Records that a message has arrived from another server. Returns false if the message must be
-    /// ignored, because a different process already uses the sender's Raft id. In tests that run
-    /// without `Hello` messages, this always returns true.
+    /// ignored, because a different process already uses the sender's Raft id.
+    ///
+    /// Tests with a fixed list of members leave `own_hello` unset, which turns this check off.
     pub fn hear(&mut self, message: &ServerMessage, now: Duration) -> bool {
         let is_accepted = self.processes.hear(message.from, message.process, now);
         is_accepted || self.own_hello.is_none()
@@ -120,17 +123,16 @@ impl Membership {
         self.is_outsider(id, view, members)
     }
 
-    /// Records that a message from the server `id` was dropped, because that server seems to belong
+    /// Records that a message from the server `id` was dropped, because the sender seems to belong
     /// to another cluster.
     ///
-    /// This server's information about that server may be outdated, and so may that server's
-    /// information about this one. For example, a server without data takes its cluster id from
-    /// gossip, and that cluster may since have disappeared. So from time to time, this returns two
-    /// `Hello` messages to send to that server:
+    /// Servers learn each other's cluster ids from `Hello` messages, and either side may hold an
+    /// outdated one. So from time to time, this function returns two messages for the caller to
+    /// send to the server `id`:
     ///
-    /// - This server's current `Hello`.
-    /// - That server's own last `Hello`. A server that receives its own `Hello` replies with a
-    ///   fresh one. Without that prompt, a member that has a leader would not send one.
+    /// - Our current `Hello`, which updates what the server `id` knows about us.
+    /// - The last `Hello` that we received from the server `id`. By convention, a server that gets
+    ///   its own `Hello` back replies with a fresh one.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
         let own_hello = self.own_hello.as_ref()?;
         let their_hello = self.met.ignore(id, now)?;
@@ -182,16 +184,18 @@ impl Membership {
             .filter(|cluster| !cluster.is_nil())
     }
 
-    /// Returns the cluster id that this server should announce to other servers, while it has not
-    /// received the id through Raft yet. Servers ignore each other if they announce different ids.
+    /// Returns the cluster id that this server should announce while it is joining a cluster, and
+    /// has not received the id through Raft yet. Until then, it can only guess the id from what
+    /// other servers announce. The guess matters, because servers that announce different ids
+    /// ignore each other.
     ///
-    /// While the leader is alive, this server copies the leader's id. If the leader has announced
-    /// none, this server keeps announcing the same id as before.
+    /// While the leader is alive, this server uses the leader's id, or its own previous guess if
+    /// the leader has announced none.
     ///
-    /// If the leader has gone silent, this server takes the id from the most recent announcements
-    /// of the leader and the voters. Keeping its previous id would be risky: if that id was a wrong
-    /// guess, this server would ignore the next leader. Learners are not consulted, because they
-    /// may have joined another cluster.
+    /// If the leader has gone silent, this server guesses anew from the announcements of the leader
+    /// and the voters. A wrong guess would otherwise make it ignore the next leader, and so would
+    /// never be corrected. Learners are not consulted, because they may have joined another
+    /// cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
         // This server's state has no cluster id yet, so take the id that the leader has announced.
         // If the leader has announced none, keep the id that this server has announced so far, if
@@ -236,9 +240,9 @@ impl Membership {
     /// cluster.
     pub fn accept(&mut self, hello: Hello, now: Duration) {
         let id = hello.server.raft_id;
-        // Ignore `hello` if it describes this server itself. Tests with a fixed list of members
-        // give this server no description of its own (`own_hello`), and then every `hello` is
-        // ignored.
+        // `hello` is a message in which a server introduces itself. Store it only if it describes a
+        // server other than this one. `own_hello` is `None` only in tests with a fixed list of
+        // members, which have no use for introductions.
         let is_other_server = self
             .own_hello
             .as_ref()

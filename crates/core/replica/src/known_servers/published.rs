@@ -103,9 +103,10 @@ impl DriverState {
             learners: sorted_names(view, &members.learners),
         };
         let is_single_server = members.only().is_some();
-        // Compare the new lists of names with the previous ones. They can be equal even though the
-        // quick check above has failed. That check expects one name for each member, but a new
-        // member has no name until its row has been written to the replicated state.
+        // Report the names of the cluster's members, so that they are logged, only if they differ
+        // from those of the previous call. The `have_names` test above does not settle that: it
+        // also fails for a new member whose name is not in the replicated state yet, although the
+        // lists are unchanged.
         let must_report = self.names != names && !is_single_server;
         self.names.clone_from(&names);
         must_report.then_some(names)

@@ -46,10 +46,10 @@ impl AclTasks {
             self.has_built_ins = true;
             let mut settings = settings.clone();
             if ignores_initial_token(view, &settings) {
-                // This is a secondary datacenter that holds replicated ACLs or was once the
-                // primary. Do not create the initial management token, which may be left over in an
-                // old configuration file. If this datacenter later became the primary, the token
-                // would grant full access everywhere. `Caller::Anonymous` stands for "no token".
+                // In this secondary datacenter, the initial management token may be a leftover in
+                // an old configuration file, so do not create it. If this datacenter later became
+                // the primary, the token would grant full access everywhere. `Caller::Anonymous`
+                // stands for "no token".
                 settings.initial_management = Caller::Anonymous;
             }
             commands = AclCommand::missing(tables, &settings, &admission.uuid().to_string());
@@ -96,10 +96,11 @@ impl AclTasks {
                 if used.accessor != accessor {
                     return false;
                 }
-                // Check whether the response already lists this ACL rule. Requests with and without
-                // a token are tracked separately, so that a rule can be listed once for each.
-                // `used.client` tells them apart, because it is set only for requests without a
-                // token.
+                // This function lists the ACL rules that a token has used, and its result has a
+                // size limit. Once the result is half full, add only rules that it does not list
+                // yet, so that as many different rules as possible fit. A rule may appear once for
+                // requests with a token, and once for requests without one. `used.client` is set
+                // only for the latter.
                 let is_without_token = used.client.is_some();
                 let is_new_rule = listed_rules.insert((is_without_token, used.rule.clone()));
                 is_new_rule || response_bytes < ANSWER_BYTES_MAX / 2

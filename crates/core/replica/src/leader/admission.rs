@@ -46,8 +46,8 @@ pub(crate) struct AdmissionContext<'a> {
 }
 
 impl AdmissionContext<'_> {
-    /// Returns an error if a client's write must be refused because the cluster accepts no writes,
-    /// as in standby mode.
+    /// Returns an error if a client's write must be refused because the cluster is in standby.
+    /// Standby is a read-only mode, which is used during a migration from Consul, for example.
     fn refuses_in_standby(&self, write: &PendingWrite) -> Option<ClusterError> {
         let is_leaders_own = write.requester.is_none();
         if is_leaders_own
@@ -56,7 +56,9 @@ impl AdmissionContext<'_> {
         {
             return None;
         }
-        // Servers of earlier versions cannot decode `ClusterError::Standby`.
+        // The write is refused because the cluster is in standby, a read-only mode. Older versions
+        // of Tribune cannot decode `ClusterError::Standby`, so return `NoLeader` instead until all
+        // servers have been upgraded.
         let all_know_standby =
             self.leader_state.next_level(self.apply.view()) >= level::LEVEL_STANDBY;
         if all_know_standby {

@@ -26,7 +26,8 @@ const URGENT_ENTRY_DELAY: Duration = Duration::from_secs(5);
 pub(crate) struct IdleLog {
     /// The end of the log at the previous tick.
     last_index: u64,
-    /// When the log last changed, or last had entries that were not applied yet.
+    /// The last time at which the log was busy. It counts as busy when it grows, and for as long as
+    /// any entry is waiting to be applied.
     idle_since: Duration,
 }
 
@@ -55,10 +56,10 @@ impl IdleLog {
             // applied. Until then, a server that restarts would load the lock delay from its state
             // and enforce it again. So a log entry is needed soon if any lock delay has expired.
             Some(running_ms) => view.sessions().lock_delays.has_any_ended(running_ms),
-            // `age_clock` measures the cluster's running time by adding up the time between the
-            // timestamps of log entries. It has no reading right after an election, because it does
-            // not trust two leaders' wall clocks to agree. The next log entry starts it again, so
-            // write one soon.
+            // `age_clock` measures the cluster's running time from the timestamps of log entries.
+            // It pauses at an election, because the wall clocks of two leaders may disagree. While
+            // it is paused, stored data does not age, so whatever expires by age is kept for
+            // longer. The next log entry starts the clock again, so write one soon.
             None => true,
         };
         let idle_max = if is_urgent {

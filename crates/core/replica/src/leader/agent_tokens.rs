@@ -61,8 +61,9 @@ impl ReportedTokens {
         self.latest.insert(node, report, bytes);
     }
 
-    /// Marks all stored reports of agents' ACL tokens as outdated. Each agent is then listed as not
-    /// having reported, until it sends its tokens again.
+    /// Agents tell the leader which ACL tokens they use, so that restoring a backup can keep those
+    /// tokens. This function marks all such reports as outdated. The server that runs the restore
+    /// then asks the agents to report again, and can see which of them have not done so yet.
     pub fn ask(&mut self) {
         self.round += 1;
     }

@@ -76,8 +76,10 @@ pub(crate) struct DeletedKeys {
 }
 
 impl DeletedKeys {
-    /// Returns a command that erases the history of the keys that were deleted since the last tick.
-    /// Returns `None` unless disk space is low and some key has changed.
+    /// While disk space is low, deleting a key should free space, but the key's old values stay in
+    /// its history. So this returns a command that erases the history of all keys deleted since the
+    /// last tick. Returns `None` if space is not low, or if no key was written or deleted since
+    /// that tick.
     pub fn tick(&mut self, space: DiskSpace, view: &View) -> Option<Command> {
         // The first tick has no previous index, and only records the current one.
         let previous_index = self.last_index.replace(view.index())?;

@@ -14,8 +14,8 @@ use crate::consensus::members::Members;
 /// happens if the cluster needs the server for its majority, or if the request would force out a
 /// server that is still running.
 ///
-/// `running` holds the Raft ids of the running servers. It is empty while a new leader does not
-/// know them yet. Nothing can be checked then, so the result is `None`.
+/// `running` holds the Raft ids of the running servers. A new leader fills it at its first tick.
+/// While it is empty, the request is let through unchecked.
 pub(crate) fn answer(
     members: &Members,
     running: &BTreeSet<u64>,

@@ -68,8 +68,9 @@ pub(crate) struct Leader {
     idle_log: IdleLog,
     /// Keeps this server registered in the catalog.
     registration: OwnRegistration,
-    /// True if the cluster refused writes at the last tick. It does so while it is in standby, and
-    /// while the gossip pool has enough Consul servers to elect a leader of their own.
+    /// True if the cluster refused writes at the last tick. It does so in standby, which is a
+    /// read-only mode. It also does so while Consul servers in the same gossip pool could elect
+    /// their own leader, because the datacenter would then have two leaders that accept writes.
     refused_writes: bool,
 }
 
@@ -148,8 +149,8 @@ impl Leader {
         self.state.sessions.forget_beginnings(context.apply.at());
         let disk_space = self.writes.disk_space();
         if disk_space.is_blocked() {
-            // The log cannot be written. Skip the periodic work below, which a later tick catches
-            // up on.
+            // The disk is full or unwritable, so nothing can be appended to the Raft log. Skip the
+            // periodic work below. A later tick does it once the disk has recovered.
             return;
         }
 
@@ -270,13 +271,16 @@ impl Leader {
         for command in commands {
             writes.propose_own(&mut context, command);
         }
-        // These commands may change nodes. Until they are applied, comparing the catalog with the
-        // gossip pool would propose the same corrections again.
+        // The leader regularly compares the catalog with the gossip pool, and proposes commands
+        // that correct the catalog. Pause that comparison until the commands just proposed are
+        // applied. Otherwise it would find the same differences, and propose the same corrections
+        // again.
         let last_index = context.consensus.last_index();
         self.pool.written(last_index);
     }
 
-    /// Borrows `self.writes` separately from the other data that proposing a write needs.
+    /// Splits `self` into `self.writes` and the other data that proposing a write needs, so that
+    /// the caller can borrow both mutably at once.
     fn write_context<'a>(
         &'a mut self,
         context: LeaderContext<'a>,
@@ -301,8 +305,7 @@ impl Leader {
     }
 }
 
-/// The data that only the leader holds. All of it is reset when this server begins to lead, whereas
-/// the other fields of `Leader` are kept unless `Leader::begin` resets them.
+/// The data that only the leader holds. All of it is reset when this server begins to lead.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderState {
     /// The deadlines of sessions.
@@ -318,8 +321,9 @@ pub(crate) struct LeaderState {
     /// The Raft ids of the members that are running, including this server. The `replica::members`
     /// module updates the set at each tick.
     pub running: BTreeSet<u64>,
-    /// A new leader first writes a few entries of its own, for example to register itself in the
-    /// catalog. `members::begin_leading` sets this to the index of the last of those entries.
+    /// The log index of the last of the entries that a new leader writes first, for example to
+    /// register itself in the catalog. Reads and clients' writes wait for this index, so that they
+    /// see the effect of those entries.
     pub registered_through: u64,
     /// The index of the last entry with which this leader finished a restore.
     pub restored_through: u64,
@@ -327,7 +331,8 @@ pub(crate) struct LeaderState {
     /// expired tokens. They also hold the agents' statistics on which ACL rules each token has
     /// used.
     pub acl: acl::AclTasks,
-    /// The fingerprints of the tokens that each agent has reported.
+    /// Hashes of the ACL tokens that each agent says it uses. Restoring a backup keeps those
+    /// tokens, so that the agents are not locked out.
     pub tokens: agent_tokens::ReportedTokens,
     /// The requests that this leader is passing on from clients to the agents of other nodes.
     pub relays: relay::Relays,

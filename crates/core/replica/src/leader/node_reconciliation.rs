@@ -75,9 +75,12 @@ pub enum PoolStatus {
 }
 
 impl PoolMember {
-    /// True if this gossip member shows that the pool may contain a second cluster. Either the
-    /// member is a Consul server, or it is a Tribune server that reports having found servers of a
-    /// different cluster in the pool.
+    /// True if this gossip member is a sign of a second cluster in the same gossip pool, as during
+    /// a migration from Consul. This cluster may then have to refuse writes, so that the
+    /// datacenter's data is not split between the two.
+    ///
+    /// A Consul server is such a sign. So is a Tribune server that reports having seen another
+    /// cluster's servers.
     fn is_sign_of_other_cluster(&self) -> bool {
         self.has_met_servers || self.program.is_consul_server()
     }
@@ -122,9 +125,10 @@ pub(crate) struct PoolNodes {
     /// True if this server was started after a long downtime and has not been the leader since. The
     /// catalog may then still show the nodes as they were before the downtime.
     pub may_have_stale_catalog: bool,
-    /// If this server becomes the leader after it has been down for a long time, the catalog may
-    /// show dead nodes as healthy. The leader then looks for nodes that are missing from the gossip
-    /// pool at this time, without waiting for the periodic comparison at `compare_at`.
+    /// The time of an extra check for catalog nodes that are missing from the gossip pool. It is
+    /// set a few seconds ahead when this server becomes the leader after a long downtime. Nodes may
+    /// have died during that downtime, and the catalog would show them as healthy until the
+    /// periodic comparison at `compare_at`.
     early_compare_at: Option<Duration>,
     /// The log index of the leader's last own proposal. The catalog is not compared with the gossip
     /// pool again until that entry has been applied.
@@ -146,8 +150,10 @@ pub(crate) struct PoolNodes {
 /// the nodes, and agents may have left while no server was running.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long the leader waits for gossip to notice a restarted agent, before it treats the agent as
-/// gone.
+/// Gossip can take a moment to notice that an agent is back. So if a node registers in the catalog
+/// while gossip still shows it as having left, the leader waits this long before it removes the
+/// node. A leader that has itself been down for a long time also waits this long before it marks
+/// missing nodes as failed.
 const RETURN_TIME: Duration = Duration::from_secs(5);
 
 /// The maximum number of catalog nodes that are compared with the gossip pool in one tick. This
@@ -180,15 +186,13 @@ impl PoolNodes {
     /// Restarts the work of keeping the catalog's nodes in step with the gossip pool. Call this
     /// when this server has become the leader, for example, or when a backup has replaced the
     /// catalog.
-    ///
-    /// The nodes that are already scheduled for a delayed check (`self.returning`) stay scheduled.
-    /// At worst, such a node is compared with the gossip pool once more than necessary.
     pub fn begin(&mut self, now: Duration) {
         self.queue = self.members.keys().cloned().collect_set();
         // A node that is missing from the gossip pool is normally marked as failed only after
-        // `COMPARE_INTERVAL`, because its agent may not have found this server yet. If this server
-        // has been down for a long time, wait only for `RETURN_TIME`. Other machines may have lost
-        // power too, and the catalog would still show them as healthy.
+        // `COMPARE_INTERVAL`, because its agent may not have found this server yet. But if this
+        // server has been down for a long time, nodes may have died meanwhile, and the catalog
+        // still shows them as healthy. So in that case, look for missing nodes sooner, after
+        // `RETURN_TIME`.
         self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
         self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
@@ -283,9 +287,9 @@ impl PoolNodes {
         agents
     }
 
-    /// Returns the gossip member with this lower-case name, if it belongs to this cluster. A new
-    /// server with an empty data directory is not returned until it has been added to the cluster's
-    /// list of servers.
+    /// Returns the gossip member with this lower-case name, if it belongs to this cluster. A server
+    /// with an empty data directory has not chosen a cluster yet, so it counts only if this cluster
+    /// already lists it among its servers.
     fn member(&self, view: &View, name: &NodeName) -> Option<&PoolMember> {
         let member = self.members.get(name)?;
         let is_empty_server = member.is_server && member.cluster == ClusterTag::Empty;
@@ -329,8 +333,10 @@ impl PoolNodes {
                 .is_some_and(|node| !may_be_node_of(node, member));
             let may_be_replaced = member.is_server && has_other_id;
             if member.status == PoolStatus::Left || may_be_replaced {
-                // Check this node again after a short delay, in case gossip is just lagging behind.
-                // The next call of `tick` starts that delay.
+                // The node was just registered in the catalog, but gossip says that its agent has
+                // left or has a different node id. Gossip may not have noticed yet that the agent
+                // is back or was replaced. So wait a moment before changing the catalog to match
+                // gossip. The next call of `tick` starts that wait.
                 self.returning.entry(name).or_default();
             } else {
                 self.queue.insert(name);
@@ -381,10 +387,11 @@ impl PoolNodes {
         if self.early_compare_at.is_some_and(|at| at <= now) {
             self.early_compare_at = None;
             self.queue.extend(nodes_to_fail_early(view));
-            // A catalog node that is missing from the gossip pool is marked as failed the first
-            // time that it is checked, and deregistered the second time. We have just queued nodes
-            // for an early first check. Postpone the periodic check of all nodes, which would be
-            // the second, so that their agents have `COMPARE_INTERVAL` to rejoin.
+            // After a long downtime, the leader makes an extra check for catalog nodes that are
+            // missing from the gossip pool. The line above queues the nodes for that check. A
+            // missing node is marked as failed at one check, and deregistered at the next. So
+            // postpone the next periodic check, to give the agents a full `COMPARE_INTERVAL` to
+            // rejoin.
             self.compare_at = now + COMPARE_INTERVAL;
         }
         if now >= self.compare_at {
@@ -588,8 +595,9 @@ fn set_health(
     }
 }
 
-/// Precedes the expiry date of a certificate in the output of `serfHealth`. The status of the check
-/// stays passing, because a warning would take all services of the node out of use.
+/// If one of an agent's certificates expires soon, the leader warns operators by appending this
+/// text and the date to the output of the node's `serfHealth` check. The check stays passing,
+/// because a warning status would take all services of the node out of use.
 const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
 
 /// Returns a command that writes the `serfHealth` check of `node`, and creates the node if it is

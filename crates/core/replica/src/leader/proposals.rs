@@ -100,8 +100,9 @@ impl Proposals {
         self.in_log.insert(index, write);
     }
 
-    /// Removes and returns the requesters that wait for writes in the log. The caller must answer
-    /// these requesters, because applying the writes will not notify them.
+    /// Removes and returns the requesters that wait for writes in the log, so that the caller can
+    /// send them an error when the disk cannot store the log. The writes stay in the log, but no
+    /// reply is sent if they are applied later.
     pub fn take_requesters(&mut self) -> Vec<(Requester, Option<Origin>)> {
         let mut requesters = Vec::new();
         for write in self.in_log.values_mut() {
@@ -115,8 +116,8 @@ impl Proposals {
     /// Removes and returns the pending write whose log entry has just been applied at `index` and
     /// `term`.
     ///
-    /// Returns `None` if the applied entry came from another leader. Any write that this server had
-    /// proposed at that index then stays pending until `drain` is called.
+    /// Returns `None` if the applied entry came from another leader. This server has then lost the
+    /// leadership, and its pending writes are dealt with together when it steps down.
     pub fn take(&mut self, index: u64, term: u64) -> Option<LoggedWrite> {
         let entry = self.in_log.first_entry()?;
         if *entry.key() != index || entry.get().term != term {

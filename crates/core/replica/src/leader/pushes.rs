@@ -51,9 +51,10 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// leader waits longer.
 const QUICK_REPORT_WAIT: Duration = Duration::from_secs(1);
 
-/// While a staged rollout of new key values has reached at most this many nodes, those nodes report
-/// their status twice a second. Beyond that, the rollout waits for their regular, less frequent
-/// reports.
+/// A staged rollout delivers new KV values to the nodes in steps, and advances only after each node
+/// that has the values has reported back to the leader. To speed that up, those nodes report twice
+/// a second. Frequent reports load the leader, so this is done only while at most this many nodes
+/// have the values.
 const QUICK_NODES_MAX: usize = 500;
 
 /// Agents can sync KV keys to local files. This is what the leader keeps in memory about that: how
@@ -101,7 +102,8 @@ enum Verdict {
     /// The nodes that have received the new key values so far are fine, so the values may go to the
     /// next group of nodes.
     Pass,
-    /// Stop delivering the new key values to further nodes. The string gives the reason.
+    /// Abort the rollout, so that its changed KV values reach no further nodes. The string gives
+    /// the reason.
     Stop(String),
 }
 
@@ -203,8 +205,9 @@ impl Pushes {
         (page, None)
     }
 
-    /// Returns the reports of the nodes that failed to apply keys to a file or a program. Each
-    /// report contains only its failures, and the list is cut off at a size limit.
+    /// A node can keep local files or programs up to date with the values of KV keys. This returns
+    /// the status reports of the nodes on which such an update has failed. Each report contains
+    /// only its failures, and the list is cut off at a size limit.
     pub fn failures(&self, now: Duration) -> Vec<HeldReport> {
         let mut failures = Vec::new();
         let mut bytes = 0;
@@ -334,19 +337,20 @@ impl Pushes {
             return Some(Verdict::Stop(reason));
         }
 
-        // A staged rollout delivers new key values to more nodes in each step. `followers` are the
-        // nodes that should have the values by now. Each of them must apply the values before
-        // `timeout` has passed.
+        // A staged rollout delivers new KV values to more nodes in each step. `followers` has
+        // nothing to do with Raft: it lists the nodes that should have the values by the current
+        // step. The rollout is aborted if one of them takes longer than `timeout` to apply the
+        // values.
         let followers = rollout.followers(view.catalog(), view.pushes());
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        // The nodes have `timeout` to apply the new key values of this rollout. That time normally
-        // starts with the current step, when the values are released to the next group of nodes.
+        // The nodes normally have `timeout` from the start of the rollout's current step to apply
+        // the new KV values.
         //
-        // Once all nodes have applied the values, the leader observes them for the duration `hold`.
-        // If a node turns out to lack the values after that point, its time starts at the end of
-        // the observation. Measured from the start of the step, the node's time might already be
-        // up.
+        // Once all nodes have applied them, the leader watches for problems for the duration
+        // `hold`. The list of nodes is recomputed at each tick, so a node that lacks the values can
+        // still appear. Its `timeout` starts at the end of `hold`. Measured from the start of the
+        // step, its time might already be up.
         let timeout_start = match times.all_applied_at {
             Some(all_applied_at) => all_applied_at + hold,
             None => times.began_at,
@@ -391,8 +395,11 @@ impl Pushes {
         Some(Verdict::Stop(reason))
     }
 
-    /// Of the `followers` that lack the new key values of `rollout`, returns the progress of the
-    /// one in the worst state. Returns `None` if all of them have applied the values.
+    /// Finds the node that is doing worst at applying the new KV values of `rollout`, and returns
+    /// its progress. For example, a node that has failed is worse than one that is merely behind.
+    ///
+    /// `followers` are the nodes that should have the values by now, and not Raft followers.
+    /// Returns `None` if all of them have applied the values.
     fn worst_lagging_node(
         &self,
         now: Duration,
@@ -444,7 +451,8 @@ impl StoredReport {
 fn stop_reason(lagging: &NodeProgress, is_late: bool, timeout: Duration) -> Option<String> {
     let NodeProgress { node, error, .. } = lagging;
     if matches!(lagging.state, NodeState::Failed | NodeState::Down) {
-        // A report that the leader has shortened has no error message.
+        // The node's error message may be missing. When the leader runs short of memory for the
+        // nodes' status reports, it stores them without their error messages.
         if error.is_empty() {
             return Some(format!("{node} has failed to apply it"));
         }

@@ -70,13 +70,13 @@ impl OwnRegistration {
     }
 }
 
-/// Returns the commands that update this server's registration, or none if it is up to date. A
-/// server calls this when it begins to lead, and regularly while it follows. Existing checks are
-/// left out, so that they keep their status.
+/// Returns the commands that update this server's node, service and checks in the catalog, or none
+/// if they are up to date. A server calls this when it begins to lead, and regularly while it
+/// follows. Existing checks are left out, so that they keep their status.
 ///
-/// A new node is registered in two steps: first without its metadata, then completely. In Consul
-/// the server and its agent do this one after the other, so clients see a modify index that is
-/// higher than the create index (transcript catalog/basic).
+/// A new node is registered in two steps: first without its metadata, then completely. Clients thus
+/// see a modify index that is higher than the create index, as they do in Consul (transcript
+/// catalog/basic).
 pub(crate) fn own_registration(view: &View, registration: &Register) -> Vec<Command> {
     let catalog = view.catalog();
     let node_name = &registration.node.node;

@@ -95,8 +95,10 @@ impl Relays {
     /// answer once it has arrived.
     fn ask(&mut self, now: Duration, request: &RelayedRequest) -> Option<RelayedAnswer> {
         let expires_at = now + UNASKED_TIME_MAX;
-        // Check whether this is a retry of a stored request. The whole request must match and not
-        // only its id, because the caller's permission was checked for this exact request.
+        // The leader stores a client's request for another node's agent until that agent has
+        // answered, and the client polls by repeating the request. Check whether this is such a
+        // repeat. The whole request must match and not only its id, because the client's permission
+        // was checked for this exact request.
         if let Some(pending) = self
             .pending
             .iter_mut()

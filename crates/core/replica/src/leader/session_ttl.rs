@@ -29,8 +29,9 @@ pub(crate) struct SessionTtl {
     /// the deregistration of their node. The value is the log index of that write.
     ///
     /// Until the write is applied, the leader refuses other sessions' attempts to lock the keys
-    /// that these sessions hold. Such an attempt would be applied just after the key was released,
-    /// and so would bypass the lock delay.
+    /// that these sessions hold. Lock delays are checked only before a command enters the log. So
+    /// an attempt that was accepted now would get the lock right after the session ends, without
+    /// the lock delay.
     at_risk: SortedMap<SessionId, u64>,
     /// Sessions whose creation is in the log but may not be applied yet, each with the index of
     /// that log entry.
@@ -76,15 +77,15 @@ impl SessionTtl {
     /// applied.
     pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
-            // The write at `index` registers a node under an id that is not in the catalog yet. An
-            // earlier write, which is still unapplied, may give the same id to a node with another
-            // name. The write at `index` would then rename that node, and renaming a node ends its
-            // sessions.
+            // `at_risk` lists the sessions that unapplied writes may end. The leader uses it to
+            // keep others from taking those sessions' locks before the lock delay has started.
             //
-            // `at_risk` lists the sessions that unapplied writes may end. It already includes that
-            // node's sessions, because giving a node a new id adds them. The leader cannot tell
-            // which ones they are, so keep all listed sessions in `at_risk` until the write at
-            // `index` is applied.
+            // The write at `index` registers a node under an id that is not in the catalog yet. An
+            // earlier, unapplied write may give that id to a node with another name. The write at
+            // `index` would then rename that node, which ends its sessions. The earlier write has
+            // already put those sessions in `at_risk`, but the list does not say which write
+            // concerned which node id. So keep every listed session until the write at `index` is
+            // applied.
             self.at_risk
                 .retain(|_, earlier_index| *earlier_index > applied);
             for earlier_index in self.at_risk.values_mut() {

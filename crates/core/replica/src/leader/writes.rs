@@ -153,8 +153,9 @@ impl Writes {
                 return;
             }
         }
-        // An earlier leader may already have committed this write. The requester must then get the
-        // recorded outcome, and not a refusal.
+        // After a change of leader, unanswered writes are sent again, so an earlier leader may
+        // already have committed this one. Return its recorded outcome in that case. Treating it as
+        // new could refuse it, for example for lack of disk space, although it has taken effect.
         let recorded = origin.and_then(|origin| context.apply.view().result_of(&origin));
         if let Some(outcome) = recorded {
             self.answer(requester, origin, Ok(outcome));
@@ -315,8 +316,9 @@ impl Writes {
         let bytes = entry.len();
         let position = context.consensus.propose(entry.into());
         let (index, term) = position.ok_or(ClusterError::NoLeader)?;
-        // Keep the entry so that it can be resent to the next leader if this one is replaced. That
-        // is safe only if the write has an `origin`, the id by which duplicates are detected.
+        // Keep the log entry, so that this server can send the write to the next leader if it loses
+        // the leadership. That is safe only if the write has an `origin`, the id by which
+        // duplicates are detected.
         let data = if origin.is_some() {
             context.consensus.last_entry().map(|entry| (entry, caller))
         } else {
@@ -530,8 +532,9 @@ fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
             context.leader_state.sessions.note_ending(*id);
         }
         // The session to destroy is not in the state, but an unapplied log entry may be about to
-        // create it. The leader accepts renewals of a session that is about to be created, so make
-        // it stop doing that for this one.
+        // create it. The leader accepts renewals of such a session, because its client may already
+        // have learned of it from a faster follower. Stop accepting them, or the client would be
+        // told that a destroyed session was renewed.
         Command::Session(SessionCommand::Destroy(id)) => {
             context.leader_state.sessions.cancel_beginning(*id);
         }

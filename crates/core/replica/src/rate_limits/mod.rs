@@ -95,9 +95,9 @@ pub struct RequestSender {
     pub address: Option<IpAddr>,
 }
 
-/// A rate limit gives each active ACL token an equal share of its rate. In a second, independent
-/// division of the same rate, it gives each active client address an equal share. A token or
-/// address stops counting as active once it has sent no request for this long.
+/// A rate limit reserves an equal share of its rate for each active ACL token, and likewise for
+/// each active client address. A token or address stops counting as active once it has sent no
+/// request for this long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
 /// A rate limit reserves an equal share of its rate for each active ACL token, and likewise for
 /// each active client address. This is the maximum number of tokens, and of addresses, that get a
@@ -114,12 +114,12 @@ struct Shares<K> {
 }
 
 impl<K: Ord> Shares<K> {
-    /// Returns the token bucket that limits one client, `holder` (an ACL token or an address),
-    /// refilled up to `now`.
+    /// Returns the token bucket that tracks the fair share of one client, `holder` (an ACL token or
+    /// an address), refilled up to `now`. `whole` is the limit for all clients together. Its rate
+    /// is divided equally among the clients that have sent requests recently.
     ///
-    /// `whole` is the limit for all clients together. Its rate is divided equally among the clients
-    /// that have sent requests recently. Returns `None` if there are more than `SHARES_MAX` of
-    /// those.
+    /// Returns `None` if there are more than `SHARES_MAX` such clients. A client without a share is
+    /// admitted only while `whole` is not used up.
     fn of(&mut self, holder: K, whole: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
         if now >= self.cleaned_at + IDLE_TIME_MAX {
             self.cleaned_at = now;
@@ -217,9 +217,10 @@ impl FairLimit {
 /// This keeps busy clients from locking out the others. The client qualifies if its ACL token and
 /// its address have each used less than an equal share of the limit.
 fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
-    // The overall rate, `whole.per_s`, is divided equally among the active ACL tokens, and
-    // separately among the active addresses. So if this client's rate is lower than the overall
-    // rate, another token or address must be active too.
+    // A client's fair share matters only if it competes with other clients, so find out whether it
+    // does. The overall rate is divided equally among the ACL tokens that have recently sent
+    // requests, and separately among the addresses. A share below the overall rate thus means that
+    // there are competitors.
     let shares_with_other_tokens = token_share.per_s < whole.per_s;
     let shares_with_other_addresses = address_share.per_s < whole.per_s;
     if shares_with_other_tokens && token_share.available < 1.0 {

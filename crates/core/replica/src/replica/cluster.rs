@@ -40,7 +40,9 @@ fn cluster_discovery<'a>(
     Some(ClusterDiscovery {
         own: &replica.membership.hello()?.server.name,
         pool: replica.leadership.tasks.pool.members(),
-        // True while this server has addresses to join, but does not know the whole pool yet.
+        // True while this server has addresses to join, but has not yet received the member list of
+        // the gossip pool from another agent. The server then waits for a while before it starts a
+        // new cluster, because the pool may already contain one.
         joins: replica.config.joins && !replica.leadership.tasks.pool.is_complete,
         remembered: replica.config.remembered_cluster,
         now: replica.clock.now(),
@@ -144,12 +146,13 @@ fn is_young(replica: &ReplicaState) -> bool {
         .is_some_and(|root| bootstrap::is_young(root.not_before_s, clock.wall_ms, clock.now()))
 }
 
-/// Puts a new cluster in `Mode::Withdrawn` if it should not be used yet. In that mode, the cluster
-/// accepts no writes except restores, and hides from Consul's agents.
+/// Puts a new cluster in `Mode::Withdrawn` if it should not be used yet. Until an operator changes
+/// that mode, the cluster accepts no writes except restores, and hides from Consul's agents.
 ///
-/// This is done if a server of the new cluster was started with `start_in_standby`, or has seen
-/// servers of another cluster in the gossip pool. The other cluster's servers count even if they
-/// are down, because they hold the existing data and may come back.
+/// This is done if a server of the new cluster was started with `start_in_standby`. It is also done
+/// if a server has seen another cluster's servers in the gossip pool, even ones that are down.
+/// Those servers may hold the datacenter's real data, and writes to the new cluster would split the
+/// data in two.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     let tasks = &replica.leadership.tasks;
     let view = replica.log.view();
@@ -162,8 +165,9 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     // other one holds the real data. So go into standby if this cluster is only minutes old or has
     // no user data.
     //
-    // If no other cluster was found, go into standby only if a server has the setting
-    // `start_in_standby` and this cluster has no user data.
+    // An operator can also ask for standby with the setting `start_in_standby`, to keep a new
+    // cluster empty until Consul's data has been migrated to it. That setting applies only while
+    // the cluster has no user data.
     let is_due = if tasks.pool.has_met_servers(cluster) {
         is_young(replica) || is_unused(replica)
     } else {
@@ -178,17 +182,16 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     }
 }
 
-/// True if no user seems to have stored anything in the cluster. It is then harmless to put the
-/// cluster in standby, a mode that rejects writes.
+/// True if no user seems to have stored anything in the cluster.
 fn is_unused(replica: &ReplicaState) -> bool {
     let view = replica.log.view();
     let moving_server = None;
     if has_user_data(view, moving_server) {
         return false;
     }
-    // A configuration entry normally shows that someone has used the cluster. But ignore
-    // configuration entries while the cluster is only a few minutes old, because the
-    // `config_entries.bootstrap` setting may have created them.
+    // A configuration entry normally counts as data that a user has stored. But the setting
+    // `config_entries.bootstrap` creates entries when a cluster starts, so ignore all entries while
+    // the cluster is only a few minutes old.
     is_young(replica) || view.entries().count() == 0
 }
 
@@ -300,9 +303,9 @@ pub(super) fn give_way(
     // can commit new ones.
     let is_sole_voter =
         members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
-    // To leave its new cluster and join an established one, this server must discard its Raft log.
-    // It may do that if it is the only voter. It may also do so if it is a learner (a member
-    // without a vote), because a learner's log does not count towards any majority.
+    // To leave its new, empty cluster and join an established one, this server must discard its
+    // Raft log. That is safe only if no other server counts on this log for a majority. So this
+    // server must be either the only voter, or a learner (a member without a vote).
     let is_dispensable = is_sole_voter || members.learners.contains(&own_id);
     // This server is deciding whether to give up its new, empty cluster and join an established
     // one. The gossip pool may contain several established clusters, and the one with the most
@@ -312,8 +315,10 @@ pub(super) fn give_way(
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
-    // A server that gives up its new cluster to join an existing one deletes all its data. Do not
-    // do that while the log has unapplied entries, because they may contain user data.
+    // A server may have started a new cluster by accident, next to an existing one. If the new
+    // cluster has no user data, the server discards it and joins the existing one. Do not do that
+    // while the log has unapplied entries, because they may contain user data that is not visible
+    // yet.
     let has_unapplied_entries = consensus.last_index() > replica.log.apply.at();
     if !decides || cluster.is_temporary || has_unapplied_entries {
         return Ok(());

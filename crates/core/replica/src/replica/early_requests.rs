@@ -64,7 +64,8 @@ impl EarlyRequests {
         }
     }
 
-    /// Keeps a read index request, unless `READS_MAX` of them are already waiting.
+    /// Keeps a follower's read index request until this newly elected leader is ready to answer it.
+    /// Drops the request if `READS_MAX` of them are already waiting.
     pub fn keep_read(&mut self, from: u64, message: RaftMessage) {
         if self.reads.len() < READS_MAX {
             self.reads.push((from, message));

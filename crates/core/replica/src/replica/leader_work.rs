@@ -78,9 +78,9 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
                 number: message.number,
                 result,
             };
-            // The leader's version of Tribune could not decode this request, so do not send it.
-            // Instead, `response` above imitates a refusal from the leader. Process it like a real
-            // response, so that the client gets the error.
+            // The leader runs an older version of Tribune that would be unable to decode this
+            // request, so do not send it. Instead, `response` above imitates a refusal from the
+            // leader. Process it like a real response, so that the client gets the error.
             let applied_at = replica.log.apply.at();
             if let Some(effect) = replica.requests.receive(now, applied_at, response) {
                 effects.push(effect);
@@ -236,8 +236,9 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
             start_write(replica, pending);
         }
         LeaderWork::Signal(signal) => {
-            // If the request has started a transfer of leadership, send no response. The forwarding
-            // server then repeats the request to the next leader.
+            // If `signal` asks for a transfer of leadership and the transfer has started, there is
+            // no outcome yet, so send no response. The server that forwarded `signal` then repeats
+            // it to the next leader, which can report that the transfer is done.
             if let Some(outcome) = carry_out_signal(replica, &signal) {
                 let response = LeaderResponse {
                     process,
@@ -272,8 +273,10 @@ fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
         .send(to, MessageBody::Response(Box::new(response)));
 }
 
-/// Carries out a request that the leader handles in memory, without a log entry. Returns `None` if
-/// the request has started a transfer of leadership, whose outcome only the next leader can report.
+/// Carries out a request that the leader handles in memory, without a log entry.
+///
+/// Returns `None` if the request has started a transfer of leadership. The request must then be
+/// sent again to the next leader, which reports the outcome.
 fn carry_out_signal(
     replica: &mut ReplicaState,
     signal: &Signal,
@@ -323,9 +326,9 @@ fn carry_out_signal(
             if is_settled {
                 SignalOutcome::Done
             } else {
-                // The leader wants this agent to send its status report again soon, for example
-                // because the report could not be stored. `NotFound` is the reply that asks for
-                // that. It is not an error here.
+                // The leader wants the agent to report the state of its synced files again soon,
+                // for example because `report` could not be stored. By convention, agents read the
+                // reply `NotFound` as that request, and not as an error.
                 SignalOutcome::NotFound
             }
         }

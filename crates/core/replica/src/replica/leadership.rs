@@ -49,7 +49,8 @@ pub(super) struct MemberHealth {
     /// arrived at all.
     pub answered_at: SortedMap<u64, Option<Duration>>,
     /// When the leader last checked for members that have become unhealthy. That check runs only
-    /// once per `HEALTH_EVERY`. A member that becomes healthy is recorded without that delay.
+    /// once per `HEALTH_EVERY`, so that a single late message rarely makes a member count as
+    /// unhealthy.
     pub checked_at: Duration,
     /// The members whose failure has already been reported to the operator.
     pub failed: SortedSet<u64>,
@@ -98,9 +99,9 @@ pub(super) struct Transfer {
     /// was asked may take over at any time, without waiting for the lease to expire. This server
     /// could then return outdated data, so it does not renew its lease for the rest of that term.
     pub term: u64,
-    /// The Raft term in which `takeover_until` was last set. A leader that is short of disk space
-    /// queues writes until that deadline, while it waits for another server to take over as leader.
-    /// Remembering the term keeps the deadline from being extended within one term.
+    /// A leader that is short of disk space queues writes for a limited time, in the hope that
+    /// another server takes over. This is the Raft term in which it last began that wait. It waits
+    /// only once per term, so that writes are not delayed again and again if no server takes over.
     pub takeover_term: u64,
     /// A leader that is short of disk space tries to hand the leadership to another server. Until
     /// this deadline, it holds writes back instead of failing them. The deadline is set at most

@@ -60,7 +60,8 @@ use crate::leader::writes::Writes;
 use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::request_types::LeaderWork;
 
-/// The replica of one server.
+/// The core of one server. It runs Raft, holds this server's copy of the replicated state, and does
+/// the leader's work while this server leads.
 pub struct Replica {
     pub(crate) state: ReplicaState,
     /// True after a fatal error. Further steps then do nothing.
@@ -338,8 +339,9 @@ fn receive_raft(
     if raft.kind.is_vote_request() && !replica.may_vote() {
         return Ok(());
     }
-    // The leader's commit index for this server covers only entries that this server has
-    // acknowledged. If the log lacks them, the server was started with outdated data.
+    // In a heartbeat, the leader caps the commit index at the last entry that this follower has
+    // acknowledged. So if that index lies beyond the end of our log, we have lost entries that we
+    // once acknowledged. This server must have been started with an outdated copy of its data.
     if raft.kind == MessageKind::Heartbeat && raft.commit > replica.log.consensus.last_index() {
         return Err(Fatal::OldData);
     }
@@ -548,8 +550,8 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
         replica.log.consensus.confirm_read(number);
     }
 
-    // Followers' read index requests are held back until this leader is ready to answer them. Once
-    // it is, pass them on to Raft.
+    // A new leader holds back the read index requests of followers until its own first log entries
+    // are committed. Once they are, pass the requests on to Raft.
     if replica.requests.early.has_reads() && replica.leads() && !role::holds_reads(replica) {
         for (from, message) in replica.requests.early.take_reads() {
             replica.log.consensus.receive(from, message);
@@ -592,7 +594,9 @@ fn apply_committed(
     let events = replica
         .log
         .commit(now, committed, |entry, origin, outcome| {
-            // A write that this server forwarded to the leader is answered from the applied entry.
+            // If this server forwarded the entry's write to the leader, its client is still
+            // waiting. The leader normally sends no result, so reply with the outcome of applying
+            // the entry here.
             let forwarded = origin.and_then(|origin| replica.requests.forwarding.take(&origin));
             match forwarded {
                 Some(request) => answers.push(Effect::Reply {

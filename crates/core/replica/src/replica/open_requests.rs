@@ -49,9 +49,11 @@ impl OpenRequests {
         Some(consensus.leader())
     }
 
-    /// Processes the leader's response to a forwarded request. Returns the reply for the client, if
-    /// this server has already applied the entry that the response depends on. `applied` is the
-    /// position of the last entry that this server has applied.
+    /// Processes the leader's response to a forwarded request, and returns the reply for the
+    /// client. `applied` is the index of the last log entry that this server has applied.
+    ///
+    /// If this server has yet to apply the client's write, the reply is held back and this returns
+    /// `None`. Otherwise the client's next read might miss its own write.
     pub fn receive(
         &mut self,
         now: Duration,

@@ -34,7 +34,7 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     // While the leader has a read lease, the threads that serve requests answer reads without
     // asking Raft. Do not tell them of a new leader's lease until it has applied the entries that
     // register its own node in the catalog. Otherwise the first reads in a new cluster could find
-    // an empty catalog. On a follower, this value is always true.
+    // an empty catalog.
     let may_show_lease = replica.log.apply.at() >= registered_through(replica);
     let caught_up = previous.caught_up || is_state_current(replica);
     // After winning an election, this server still has to start the work that only a leader does.
@@ -100,10 +100,9 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
 /// True while this server has won the election, but must not yet answer the read index requests of
 /// followers.
 ///
-/// In a new cluster, the leader's first log entries may put the cluster in standby (a mode without
-/// writes). Reads must see these entries, so the requests wait until the entries are committed.
-/// Answering earlier with the entries' index would be wrong, because a follower treats the index in
-/// the answer as committed.
+/// A new leader's first log entries set up data that reads must see, such as the leader's own node
+/// in the catalog. A read index must be a committed index, so the requests wait until those entries
+/// are committed.
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {

@@ -188,9 +188,9 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
         let events = vec![Event::Reset];
         effects.push(Effect::Publish(StateUpdate { view, events }));
     }
-    // `message` is the Raft message in which the leader announced its snapshot. This server has
-    // everything in that snapshot by this point, so pass the message to Raft. Raft acknowledges it,
-    // and the leader goes back to sending log entries.
+    // `message` is the Raft message in which the leader offered its snapshot. It was kept from Raft
+    // while the snapshot's data was fetched separately. That data is in place by this point, so
+    // pass the message on. Raft acknowledges it, and the leader goes back to sending log entries.
     log.consensus.receive(from, message);
     Ok(())
 }

@@ -19,7 +19,9 @@ use crate::effect::{Effect, Notice};
 use crate::leader::disk_space::DiskSpace;
 use crate::request_types::{HandOver, SignalOutcome};
 
-/// A leader must have led for this long before a bad disk can make it hand over the leadership.
+/// A leader whose disk is full, stalled or unwritable hands the leadership to another server, but
+/// only after it has led for this long. Otherwise the leadership would go round in circles when all
+/// servers have such disks.
 const BAD_DISK_AFTER: Duration = Duration::from_secs(10);
 /// The longest time that writes wait, instead of failing, while another server takes over from a
 /// leader with a full disk. The takeover usually needs only a few tenths of a second.
@@ -37,10 +39,12 @@ const DELAY_TICKS_MAX: u32 = 20;
 /// `ticks_max` timer ticks. Pass this value as `ticks_max` to accept a server however long it
 /// takes.
 const ANY_DELAY: u32 = u32::MAX;
-/// A value for the `to` of `successor` that accepts every server.
+/// Pass this to the function `successor` to let it choose any server as the next leader, rather
+/// than one particular server.
 const ANY_SERVER: Option<u64> = None;
-/// The minimum time between the test entries with which a leader on an almost full disk measures
-/// the speed of the voters' disks. Each test entry uses up some of the remaining space.
+/// A leader whose disk is almost full wants to hand the leadership to a voter with a fast disk. It
+/// measures the voters' disks by appending no-op entries to the log. This is the minimum time
+/// between those entries, because each one uses up some of the remaining space.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Handles an operator's request to transfer the leadership away from the leader of `term`. The
@@ -53,8 +57,9 @@ pub(super) fn request(
     term: u64,
     to: Option<u64>,
 ) -> Option<SignalOutcome> {
-    // The operator's transfer request is repeated until it is answered, so it also reaches the new
-    // leader. There, report that the transfer is done.
+    // The server that received the operator's request resends it until it is answered, so it also
+    // reaches the new leader. The transfer is done if this server is the requested successor. If no
+    // successor was named, it is done once a later term has begun.
     let is_done = match to {
         Some(to) => to == replica.config.id,
         None => term < replica.role.term,
@@ -105,10 +110,11 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader's disk is full or unwritable. Look for a new leader that has free space, and
-        // that stores a log entry in fewer than `better_ticks` ticks. That limit is a fraction of
-        // the time that the leader's own disk has taken so far to store an entry. The limit keeps
-        // growing while that disk is blocked, so even a slow server qualifies eventually.
+        // The leader cannot write to its disk at all. Look for a new leader that has free space and
+        // a fast disk, because an election among slow disks would leave the cluster without a
+        // leader for long. "Fast" means storing a log entry in a fraction of the time that the
+        // leader has been waiting for its own disk (`better_ticks`). That time keeps growing, so
+        // even a slow server qualifies eventually.
         _ => quick_successor(replica, better_ticks, has_space),
     }
 }
@@ -164,8 +170,9 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
         && hand_over_reason(replica, now, space).is_some()
         && successor(replica, ANY_SERVER).is_some();
     // If the leader's disk is too full for a write, the write can wait in a queue for another
-    // server to take over as leader. `queue_until` is the deadline for that wait. If no takeover is
-    // expected, the deadline stays zero, and those writes fail at once.
+    // server to take over as leader. It waits until the time `queue_until`. If this leader does not
+    // expect to be replaced, that time stays zero, which is in the past, so the write fails at
+    // once.
     let mut queue_until = Duration::ZERO;
     if expects_takeover {
         let transfer = &mut replica.leadership.transfer;
@@ -189,8 +196,9 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let has_waited_in_vain =
         space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {
-        // Reply with `ClusterError::Unsaved` to the clients whose writes are in the Raft log but
-        // not yet on disk. The writes stay in the log, and may still be applied later.
+        // The only server of the cluster cannot write to its disk, so clients could wait for ever
+        // for writes that are already in its Raft log. Send them `ClusterError::Unsaved`. The
+        // writes stay in the log, and may still be applied later.
         replica.leadership.tasks.writes.release_logged();
     }
 }
@@ -224,9 +232,10 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
         Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
         Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
         // A leadership transfer began in this term, but its cause (such as a full disk) has gone
-        // away. Finish the transfer anyway. The server that was asked to take over could still do
-        // so at any time, so this leader cannot safely hold a read lease again in this term. If it
-        // stayed the leader, it would have to confirm every read with a majority.
+        // away. Finish the transfer anyway. The request to take over cannot be withdrawn, and lets
+        // the other server win an election without waiting for this leader's read lease to expire.
+        // So this leader cannot use a lease again in this term, and would have to confirm every
+        // read with a majority.
         None if has_begun => {
             quick_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
         }
@@ -298,8 +307,9 @@ fn hand_over_reason(replica: &ReplicaState, now: Duration, space: DiskSpace) -> 
     if replica.membership.is_leaving || has_left {
         return Some(HandOver::Leaves);
     }
-    // A new leader keeps leading for a while despite a bad disk. Otherwise the leadership would go
-    // round in circles when all disks are bad.
+    // A leader whose disk is full, stalled or unwritable normally hands the leadership to another
+    // server. A new leader waits a while first. Otherwise the leadership would go round in circles
+    // when all servers have such disks.
     if replica.requests.forwarding.leader_age(now) < BAD_DISK_AFTER {
         return None;
     }

@@ -71,10 +71,10 @@ impl WriteDelay {
         let is_awaited_in_log = self.awaited_index <= last_index;
         if is_awaited_stored {
             self.previous_ticks = std::mem::take(&mut self.waited_ticks);
-            // The voter's delay is measured on one log entry at a time, by counting the ticks until
-            // the voter has stored that entry. Start the next measurement with the newest entry in
-            // the leader's log. If the voter already has that entry, use the next one to be
-            // appended.
+            // The leader compares the speed of the voters' disks by counting the ticks until each
+            // voter has stored a given log entry. This voter has stored that entry, so start the
+            // next measurement with the newest entry in the leader's log. If the voter already has
+            // that one too, use the next entry to be appended.
             self.awaited_index = last_index.max(stored_index + 1);
         } else if is_awaited_in_log {
             self.waited_ticks = self.waited_ticks.saturating_add(1);

@@ -68,8 +68,8 @@ pub struct WriteNote {
 }
 
 impl Write {
-    /// Rebuilds the options of a write from the metadata in its log entry (`stamp`), so that the
-    /// write can be proposed again.
+    /// Rebuilds the options of a write from the metadata in its log entry (`stamp`). A server that
+    /// loses the leadership needs this to send its uncommitted writes to the next leader.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
         // A server that has lost the leadership rebuilds its unfinished writes from their log
         // entries, to send them to the next leader. In a log entry, an HTTP request without an ACL

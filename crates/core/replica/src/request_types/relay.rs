@@ -17,12 +17,13 @@ pub enum Relay {
     /// leader stores the request until that agent fetches it. The caller repeats `Ask` until the
     /// leader returns the agent's answer.
     Ask(RelayedRequest),
-    /// Sent by the agent of the named node, to collect the requests that others have left for it
-    /// with the leader. Returns the requests that the agent has not answered yet.
+    /// Servers cannot connect to an agent, so the leader stores clients' requests for an agent,
+    /// such as one to enter maintenance mode. The agent of the named node sends `Fetch` to collect
+    /// the requests that it has not answered yet.
     Fetch(NodeName),
-    /// An agent's answer to an `Ask`. The agent sends this after it has fetched the request with
-    /// this `id` from the leader, and has carried it out. The leader stores `answer` until the
-    /// caller who sent the `Ask` collects it.
+    /// Servers cannot connect to an agent, so an agent fetches clients' requests from the leader.
+    /// With this message, the agent returns its answer to the request `id`. The leader stores
+    /// `answer` until the client collects it.
     Answer {
         node: NodeName,
         id: uuid::Uuid,
@@ -67,8 +68,9 @@ pub struct RelayedAnswer {
     pub body: String,
 }
 
-/// The maximum size of an answer's body. It is large enough for the state of load balancers with
-/// thousands of instances.
+/// The maximum size of the body with which an agent answers a request that was relayed through the
+/// leader. One such request asks for the state of the agent's load balancers, and the limit is
+/// large enough for balancers with thousands of instances.
 pub const RELAYED_BYTES_MAX: usize = 1024 * 1024;
 
 impl Relay {

@@ -56,8 +56,8 @@ pub enum Signal {
     /// Stores a report from a node that keeps local files in sync with KV keys. The report says
     /// which version of the keys the node has applied.
     ///
-    /// The leader replies with `SignalOutcome::NotFound` to ask the node to report again soon.
-    /// Despite its name, that reply is not an error here.
+    /// If the leader needs another report soon, for example because it could not store this one, it
+    /// replies with `SignalOutcome::NotFound`. Despite its name, that reply is not an error here.
     Report(Box<NodeReport>),
     /// Returns one page of the reports in which nodes state which version of the keys under
     /// `prefix` they have synced. The page starts after the node `after`.
@@ -146,13 +146,13 @@ impl Signal {
 pub enum SignalOutcome {
     /// The request has succeeded, and has no data to return.
     Done,
-    /// A reply without data, for a request that did not simply succeed. Its meaning depends on the
-    /// request:
+    /// A reply without data, whose meaning depends on the request:
     ///
     /// - `SessionRenew`: the session does not exist.
     /// - `TransferLeadership`: no server can take over the leadership.
-    /// - `Report`, in which a node says which version of the KV keys its local files have: the node
-    ///   should send another report soon. Despite the name of this variant, that is not an error.
+    /// - `Report`, in which a node says which version of the KV keys its local files have: the
+    ///   leader wants another report soon, for example because it could not store this one. That is
+    ///   not an error, despite the name of this variant.
     NotFound,
     /// The members of the cluster.
     Members(Vec<MemberStatus>),
@@ -178,7 +178,8 @@ pub enum SignalOutcome {
     Calls(Box<PairList>),
 }
 
-/// What the leader knows about the tokens of agents.
+/// The ACL tokens that agents have told the leader they use, and the agents that have yet to tell
+/// it. Restoring a backup uses this to avoid deleting a token that an agent needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct TokenReports {
     /// The fingerprints of the ACL tokens that the agents last reported using.

@@ -47,7 +47,8 @@ pub struct Explanation {
     /// The route's processing steps (such as authentication or a rewrite) that the request goes
     /// through. The list ends early if a step answers or refuses the request.
     pub steps: Vec<StepRow>,
-    /// The first few other routes for the request's host, which do not get the request.
+    /// Routes that are also for the request's host but do not get the request, each with the reason
+    /// why not. Only a few are listed, starting with those that match the request.
     #[serde(rename = "Rivals")]
     pub other_routes: Vec<OtherRoute>,
     /// The first few warnings that concern the chosen route or the request's host.
@@ -242,8 +243,8 @@ impl Walk<'_> {
     /// Applies one step of the route. Returns `None` if the request continues after that step.
     fn step(&mut self, route: &Route, step: &Step) -> Option<End> {
         // Some routes apply their IP allow and deny lists to every address in `X-Forwarded-For`.
-        // Trusted proxies need no special case here, because the code that builds the request to be
-        // explained has already removed their addresses from that header.
+        // The addresses of trusted proxies are exempt from that check, and the caller has already
+        // removed them from the header of this simulated request.
         let refuses_hop =
             |value: &[u8]| forwarded_addresses(value).any(|hop| step.refuses_client(hop));
         if route.tests_every_hop() && self.request.headers.any("x-forwarded-for", &refuses_hop) {
@@ -254,9 +255,9 @@ impl Walk<'_> {
         let effect = match step {
             Step::Redirect(redirect) => return self.redirect(redirect),
             Step::Rewrite(rewrite) => return self.rewrite(rewrite),
-            // The user has not given a client address, so `self.request.client` is only a
-            // placeholder. This arm must come before the next one, which would check that
-            // placeholder against the allow or deny list.
+            // The user has not said which client address the simulated request comes from, so
+            // `self.request.client` is only a placeholder. Do not check it against the route's IP
+            // allow or deny list.
             Step::Allow(_) | Step::Deny(_) if !self.knows_client => {
                 "depends on the client's address"
             }

@@ -17,9 +17,9 @@ use crate::model::{Condition, Priority, Request, Route, Transport};
 use crate::settings::Listener;
 use crate::table::{Entry, Table};
 
-/// The reason that is shown when a route loses an HTTPS request to a Traefik router that has the
-/// option `tls`. It is used both when the two have the same priority, and when the losing route has
-/// the higher priority.
+/// For an HTTPS request, a Traefik router with the option `tls` can take precedence over one
+/// without it, even if its priority is not higher. This text is shown as the reason why the other
+/// route did not get the request.
 const TLS_COMES_FIRST: &str = "over HTTPS, a router with tls comes first";
 
 /// A route for the request's host that does not get the request.
@@ -111,12 +111,13 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    // The route `winner` got the request although `loser` ranks higher. Only the special order for
-    // HTTPS requests can explain that here. In that order, a Traefik router with the option `tls`
-    // comes before one without it. A route that answers 503 or restricts access can in turn come
-    // before the router with `tls`.
+    // The route `winner` got the request although `loser` ranks higher. The remaining explanation
+    // is an exception for HTTPS requests: a Traefik router with the option `tls` comes before one
+    // without it. So that this exception does not bypass any protection, a route that restricts
+    // access or answers 503 can in turn come before the router with `tls`.
     //
-    // Find out which of these two kinds `winner` is. A router with `tls` never accepts plain HTTP.
+    // So `winner` is either a router with `tls` or such a protective route. A router with `tls`
+    // never accepts plain HTTP, which tells the two apart.
     let is_tls = false;
     let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
     if winner_accepts_plain_text {

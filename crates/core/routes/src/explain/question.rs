@@ -30,9 +30,9 @@ pub enum QuestionError {
     Scheme,
     #[error("the URL must have a valid host, without a user name")]
     Host,
-    /// No listener can receive the request. The string completes the error message. It is the URL's
-    /// scheme, such as `https`. If the user asked for a listener by name, it is instead a phrase
-    /// such as `this URL that is named "web"`.
+    /// No listener can receive the request. The string says what was looked for. It is either a
+    /// scheme, as in "no listener for https", or a phrase with the name that the user asked for, as
+    /// in `no listener for this URL that is named "web"`.
     #[error("the balancer has no listener for {0}")]
     NoListener(String),
 }

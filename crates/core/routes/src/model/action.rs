@@ -48,9 +48,8 @@ pub struct Split {
 
 /// The share of a route's requests that one backend gets.
 ///
-/// A route divides its requests in one of two ways. Either every backend has a relative `Weight`,
-/// or the requests are divided by instance, with each backend being `EachInstance` or `Even`. The
-/// two ways use different scales, so one route never mixes them.
+/// A route either gives every backend a relative `Weight`, or divides its requests among individual
+/// instances, using the variants `EachInstance` and `Even`. One route never mixes the two ways.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Share {
     /// The backend gets requests in proportion to this weight, compared with the weights of the
@@ -59,8 +58,9 @@ pub enum Share {
     /// Each healthy instance of the backend gets a fixed fraction of the route's requests, given in
     /// millionths. This implements Fabio's option `weight`.
     EachInstance(u32),
-    /// The requests that remain after the `EachInstance` backends have got their fractions are
-    /// divided equally among the healthy instances of all `Even` backends.
+    /// The backend has no fixed share. Other backends of the route may have reserved fixed
+    /// fractions of its requests. The remaining requests are divided equally among the healthy
+    /// instances of all backends that are `Even`.
     Even,
 }
 

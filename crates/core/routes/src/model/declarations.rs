@@ -35,7 +35,8 @@ pub struct DeclaredRoute {
     pub transport: Transport,
     pub condition: Condition,
     pub tls: TlsNeeds,
-    /// What the route does to a request before it goes to `target`.
+    /// The steps and middlewares, such as authentication or a path rewrite, that a request passes
+    /// through before it reaches `target`.
     pub parts: Vec<Part>,
     pub target: Target,
 }
@@ -63,9 +64,10 @@ pub enum Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
     /// The name of a middleware that is defined in service tags. The definition is looked up first
-    /// in the tags of the same instance, then in the other instances of its service. Last come the
-    /// other services that share their middlewares; if their definitions conflict, the lookup
-    /// fails.
+    /// in the tags of the same instance, then in the other instances of its service.
+    ///
+    /// Last come the tags of other services. The setting `traefik_shared_from` can restrict which
+    /// services those are. If their definitions conflict, the lookup fails.
     Catalog(String),
     /// The name of an entry in the operator's setting `middlewares`. Traefik's tags refer to one as
     /// `name@file`, and Fabio's as `auth=name`.
@@ -78,6 +80,6 @@ pub enum Target {
     Action(Action),
     /// The name of a Traefik service. Its definition is looked up first in the tags of the instance
     /// that declares the route, and then in the other instances of the same Consul service. Last
-    /// come the other Consul services that share their Traefik definitions.
+    /// come the Consul services that the operator has listed in the setting `traefik_shared_from`.
     Service(String),
 }

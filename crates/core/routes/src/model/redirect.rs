@@ -122,9 +122,9 @@ impl Redirect {
             }
         };
 
-        // If the request has no host, a location that was built from the request's URL may have
-        // none either. Refuse the request in that case. For templates this was checked above, but
-        // for the other kinds of redirect only the finished location shows it.
+        // A redirect's `Location` may be built from the request's URL. If the request names no
+        // host, the result can be an absolute URL without a valid host. Refuse the request rather
+        // than send such a redirect.
         let has_scheme = location.starts_with("http://") || location.starts_with("https://");
         if request.host.is_empty() && has_scheme && !Url::split(&location).has_valid_host() {
             return Some(Redirection::NO_HOST);

@@ -85,8 +85,9 @@ pub struct TlsNeeds {
     pub wants_acme: bool,
     /// Additional host names that need a certificate, besides the hosts in the route's condition.
     pub domains: Vec<String>,
-    /// The hosts that the route matches only because the setting `allowed_hosts` restricts it to
-    /// them. The route's own tags do not name these hosts.
+    /// The setting `allowed_hosts` can narrow a route, for example from all hosts to a list of
+    /// permitted names. These are the host names that were added to the route's condition in that
+    /// way. The route's own tags do not name them.
     pub implied_hosts: Vec<String>,
 }
 
@@ -112,10 +113,10 @@ impl Route {
         };
         let is_template = matches!(redirect.target, RedirectTarget::Template(_));
         let is_rewrite = |step: &Step| matches!(step, Step::Rewrite(_));
-        // For a redirect to a URL template, `redirect.apply` returns `None` if the target equals
-        // the request's own URL. But `apply` needs the path after the route's rewrites, and
-        // `request` has the original path. So the loop cannot be detected here for a route with
-        // rewrites, and this function returns false for it.
+        // Check whether this route would redirect the client to the URL that it has just requested.
+        // `redirect.apply` returns `None` in that case. It needs the path after the route's
+        // rewrites, though, and `request` has the original path. So skip the check for a route with
+        // rewrites.
         is_template && !self.steps.iter().any(is_rewrite) && redirect.apply(request).is_none()
     }
 

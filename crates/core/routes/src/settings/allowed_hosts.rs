@@ -21,9 +21,9 @@ pub struct AllowedHosts {
     /// The host patterns that all services may use. The setting `allowed_hosts` lists them under
     /// the key `*`.
     shared: Vec<String>,
-    /// The host patterns that are listed for a particular service and also lie within a wider
-    /// pattern in `shared`. Other services may not use these hosts, although the wider pattern
-    /// matches them.
+    /// The host patterns that are set aside for one service, although they lie within a wider
+    /// pattern that is open to all services. For example, `*.example.org` may be open to all, while
+    /// only the service `shop` may declare routes for `pay.example.org`.
     reserved: Vec<String>,
 }
 
@@ -55,19 +55,19 @@ impl AllowedHosts {
         if any_overlaps(service_patterns, pattern) {
             return Claim::Part;
         }
-        // `self.shared` lists host patterns that any service may use, such as `*.example.org`.
-        // `self.reserved` takes hosts out of those for particular services, such as
-        // `pay.example.org`. So `service` may use part of `pattern` if it overlaps `shared`, unless
-        // `reserved` covers all of it.
+        // `service` wants to declare routes for the hosts that match `pattern`, but none of them is
+        // listed for it by name. It may still use those that are open to all services
+        // (`self.shared`). Nothing is left for it if the whole pattern is set aside for another
+        // service (`self.reserved`).
         if any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern) {
             return Claim::Part;
         }
         Claim::Nothing
     }
 
-    /// Returns the first service for which the setting `allowed_hosts` reserves every host that
-    /// matches the host pattern `pattern`. The entry `*`, which applies to all services, is not
-    /// considered.
+    /// Returns a service whose own entry in the setting `allowed_hosts` covers every host that
+    /// matches `pattern`. If there are several, returns the first in alphabetical order. The entry
+    /// `*`, which applies to all services, is not considered.
     pub fn owner(&self, pattern: &str) -> Option<&str> {
         self.by_service
             .iter()

@@ -189,8 +189,9 @@ const KEY_PREFIX_DEFAULT: &str = "tribune/acme/";
 ///
 /// Source: Let's Encrypt's rate limits (2025), new certificates per registered domain.
 const NEW_CERTIFICATES_DEFAULT: u32 = 50;
-/// The upper limit for `max_new_certificates`. All host names that were new in the last week are
-/// stored in a single KV entry, whose size is limited.
+/// The highest allowed value of `max_new_certificates`, the setting that limits how many host names
+/// may get their first certificate within one week. To enforce that setting, the names are stored
+/// in a single KV entry, whose size is limited.
 const NEW_CERTIFICATES_MAX: u32 = 1500;
 
 pub(super) const NEEDS_CERTIFICATE: &str =

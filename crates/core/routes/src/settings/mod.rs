@@ -89,13 +89,13 @@ pub struct SplitBlock {
     /// The load balancer's advanced settings, such as routes from tags and certificates. `None` if
     /// the configuration block uses none of them.
     pub front_door: Option<Settings>,
-    /// What remains of the `load_balancer` block after removing the advanced settings that this
-    /// crate reads. It is passed to `LoadBalancer::parse`, which reads the basic settings.
+    /// The remainder of the `load_balancer` block, without the settings that this crate reads (such
+    /// as `routes_from_tags` or `acme`). It is passed to `LoadBalancer::parse`, which reads the
+    /// basic settings.
     ///
-    /// If the block uses any advanced setting, this crate takes over all routing. So `routes` is
-    /// removed as well, and the user may omit `listen` and `service`. `LoadBalancer::parse`
-    /// requires both, so they are filled in. A missing `service` becomes the placeholder
-    /// `NO_SERVICE`.
+    /// If the block uses any of this crate's settings, this crate reads `routes` too, and the user
+    /// may omit `listen` and `service`. `LoadBalancer::parse` requires both, so they default to the
+    /// first listener's address and to the placeholder `NO_SERVICE`.
     pub rest: Value,
 }
 
@@ -110,9 +110,9 @@ impl Settings {
     pub fn is_used_by(block: &Value) -> bool {
         let has_front_door_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
-            // `routes` may be written as a single object instead of a list of objects.
-            // `LoadBalancer::parse`, which reads simple `load_balancer` blocks, cannot parse that
-            // form. So return true for it, which makes this crate read the routes instead.
+            // `routes` may be written as a single object instead of a list of objects. Only this
+            // crate can read that form, and the basic parser, `LoadBalancer::parse`, cannot. So
+            // that form counts as using this crate's settings.
             other => other.is_some_and(Value::is_object),
         };
         has_front_door_routes
@@ -154,11 +154,10 @@ impl Settings {
         }
 
         let settings = Settings::read(&mut Block::top(members))?;
-        // `rest` holds the settings that this crate does not read. They go to
-        // `LoadBalancer::parse`, which requires `listen` and `service`. The user may have omitted
-        // those two keys, and configured listeners and routes through this crate's settings
-        // instead. So default `listen` to the first listener's address, and `service` to a
-        // placeholder.
+        // This crate reads only the advanced settings of a load balancer. The basic ones, in
+        // `rest`, go to `LoadBalancer::parse`, which requires `listen` and `service`. With advanced
+        // settings, the user may omit those two keys. So default `listen` to the first listener's
+        // address, and `service` to a placeholder that never gets any requests.
         let first_address = settings
             .listeners
             .first()

@@ -323,9 +323,8 @@ impl RouteReader<'_> {
         // top level of the load balancer's configuration (`self.fallback`), if the top level names
         // the same service as the backend, or names `*` for every service.
         //
-        // The backend's service name is empty for a route that names its services only in its
-        // `split` blocks. Such a route inherits nothing here, and this function is called again for
-        // each of those blocks.
+        // `service` is empty if a route leaves it to its `split` blocks to name services. There is
+        // nothing to select then, because this function is called again for each of those blocks.
         let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
         if !service.is_empty() && matches_fallback {
             return self.fallback.subset.clone();

@@ -333,8 +333,9 @@ impl RouteOptions {
             }
         }
 
-        // The backend's name includes the weight and the rewrites, so that instances whose tags
-        // differ in these form separate backends.
+        // Instances that declare the same backend name are grouped into one backend, which has a
+        // single weight and a single list of rewrites. So put the weight and the rewrites in the
+        // name, to keep instances with different values apart.
         let mut name = vec![source.to_owned()];
         if let Some(weight) = weight_millionths {
             name.push(format!("weight {weight}"));

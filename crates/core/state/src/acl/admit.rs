@@ -55,8 +55,8 @@ pub fn admit(
         Command::Session(SessionCommand::Destroy(id)) => match view.sessions().get(*id) {
             Some(row) => permissions.require(Session.write(&row.node))?,
             None if permissions.allows(Session.write("").and_below()) => {}
-            // The session does not exist, so report success without a log entry. Otherwise a
-            // caller without permissions could fill the log.
+            // Destroying a session that does not exist counts as success. Reply without writing a
+            // log entry, or a caller without permissions could fill the log.
             None => return Ok(Some(Outcome::Flag(true))),
         },
         Command::Catalog(command) => {
@@ -302,7 +302,8 @@ impl CatalogWrite<'_> {
             Ok(id) => id,
             // The service or check to remove does not exist, so it is unknown which service's
             // permission would be needed. Write permission for the node covers everything on the
-            // node, so a caller that has it succeeds anyway.
+            // node, so let the request pass if the caller has it. Any other caller gets an
+            // "unknown" error.
             Err(_) if self.permissions.allows(Node.write(node)) => return Ok(None),
             Err(message) => return Ok(Some(Refusal::Acl(message))),
         };

@@ -102,9 +102,9 @@ pub fn may_ask(
         Query::Autopilot | Query::FeatureGates | Query::BackupSchedule => {
             return permissions.require(Operator.read(""));
         }
-        // This list is used only for the statistics of which permissions each token uses. It is
-        // empty for these queries, because their permissions are added to the statistics later, as
-        // each row of the answer is checked.
+        // Transactions, prepared queries and lookups of one session need no permission in advance,
+        // because each row of their answer is checked later. That check also records which
+        // permissions the token has used, so there are none to record here.
         Query::Txn(_)
         | Query::Prepared(_)
         | Query::TxnBytes(_)
@@ -157,11 +157,13 @@ fn may_ask_history(
     }
 }
 
-/// Checks that the caller may list the keys under `prefix`.
+/// Checks that the caller may list the keys under `prefix`. That needs a permission only if the
+/// setting for `list` policies is enabled. Keys that the caller may not read are left out of the
+/// list later.
 ///
-/// On success, returns the permission "read every key under `prefix`", so that it can be added to
-/// the statistics of which permissions the token uses. The token does not need to have that
-/// permission: keys that it may not read are just left out of the list.
+/// On success, returns the permission "read every key under `prefix`". It is recorded as used by
+/// the token, so that a policy which is suggested from the token's usage still allows the whole
+/// listing.
 fn check_key_listing<'a>(
     settings: &AclSettings,
     permissions: &Permissions,

@@ -49,8 +49,9 @@ impl Authorizer {
         let mut merged = merge_rules(policies);
         add_implied_rules(&mut merged);
 
-        // The rules are added in sorted order, so `longest_prefix` already finds the shorter
-        // prefixes of each name.
+        // Each rule points to its parent, the rule with the longest prefix that also matches its
+        // name. The rules are added in sorted order, so a rule's parent has already been added when
+        // `longest_prefix` looks for it.
         let mut authorizer = Authorizer {
             allows_by_default,
             exact: Vec::new(),
@@ -104,20 +105,20 @@ impl Authorizer {
     /// Any part of `used` that this authorizer denies stays denied in the result.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
         // This function builds ACL rules that allow only `used`, the permissions that a token has
-        // actually used. Begin by grouping those permissions by the resource name or prefix that
-        // they are for. Each value in `scopes` holds one `Rule` that serves only to identify the
-        // name or prefix, and the list of permissions used on it.
+        // actually used. Each permission is stored as the `Rule` that would grant it. Begin by
+        // grouping them by the resource name or prefix that they are for. Each value in `scopes` is
+        // a pair: a rule that supplies the name or prefix, and the permissions used on it.
         let mut scopes: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
             let key = scope_key(rule);
             let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
             uses.push(rule);
         }
-        // The rules that this function builds must not allow more than the token's current policies
-        // do. Suppose that the token has read the keys under `app/`, and a current rule denies
-        // `app/secret`. A new rule that allows `app/` then needs an exception for `app/secret`. So
-        // for each prefix that the token has used, also collect the names of the current rules
-        // under that prefix.
+        // This function builds a minimal policy from the permissions that a token has used. That
+        // policy must not allow more than the token's current policies do. Suppose that the token
+        // has read the keys under `app/`, and a current rule denies `app/secret`. A new rule that
+        // allows `app/` then needs an exception for `app/secret`. So for each prefix that the token
+        // has used, also collect the names of the current rules under that prefix.
         for prefix in used.iter().filter(|rule| rule.is_prefix) {
             for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
                 let key = scope_key(rule);
@@ -126,12 +127,14 @@ impl Authorizer {
         }
 
         let mut rules: Vec<Rule> = Vec::new();
-        // Visit the resource names and prefixes in sorted order, and decide which of them need a
-        // rule in the new policy. `covering_uses` holds the used permissions that apply to the name
-        // being visited, and `covering_rules` holds the new rules that apply to it. For example, a
-        // rule for the prefix `app/` applies to `app/db`. All names with one prefix are adjacent in
-        // sorted order, so a permission or rule can be forgotten at the first name to which it does
-        // not apply.
+        // Build a minimal policy that allows only the permissions that a token has used. To do so,
+        // visit the resource names and prefixes in sorted order, and decide which of them need a
+        // rule.
+        //
+        // `covering_uses` holds the used permissions that apply to the name being visited, and
+        // `covering_rules` holds the new rules that apply to it. For example, a rule for the prefix
+        // `app/` applies to `app/db`. All names with one prefix are adjacent in sorted order, so a
+        // permission or rule can be forgotten at the first name to which it does not apply.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
         for (scope, uses) in scopes.into_values() {
@@ -139,10 +142,10 @@ impl Authorizer {
             covering_uses.extend(uses);
             covering_rules.retain(|rule| covers(rule, scope));
 
-            // Decide what access the new, minimal policy grants to `scope`, a resource name or
-            // prefix. Take the highest access (write is higher than read) that the token has
-            // actually used there and that its current policies still allow. If there is none, deny
-            // access.
+            // This loop builds a minimal policy from the permissions that a token has used. Decide
+            // what access that policy grants to `scope`, a resource name or prefix. Take the
+            // highest access (write is higher than read) that the token has used there and that its
+            // current policies still allow. If there is none, deny access.
             let access = covering_uses
                 .iter()
                 .map(|rule| rule.access)
@@ -152,7 +155,7 @@ impl Authorizer {
             let inherited = covering_rules
                 .last()
                 .map_or(Access::Deny, |rule| rule.access);
-            // Keep the new policy as short as possible. A resource name inherits the access of the
+            // Generate as few ACL rules as possible. A resource name inherits the access of the
             // longest prefix rule that matches it, here `inherited`. So add a rule for the current
             // name or prefix, `scope`, only if it needs a different access.
             if access != inherited {

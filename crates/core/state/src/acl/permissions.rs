@@ -162,9 +162,9 @@ pub struct TokenRules {
     pub allows_by_default: bool,
 }
 
-/// The accessor id that a token is given when no server could be reached to look it up. For this
-/// id, a "permission denied" error says that no server can confirm the permission. Callers can thus
-/// tell an outage from a revoked token.
+/// A placeholder for the accessor id of a token that an agent could not look up, because no server
+/// was reachable. When a request with this id is denied, the error message contains the words "no
+/// server can confirm". Callers can thus tell an outage from a revoked token.
 const UNCHECKED: &str = "unchecked";
 
 impl TokenRules {
@@ -217,7 +217,7 @@ compare_by_key!(TokenPermissions, |permissions| permissions.key());
 
 /// Why access control refuses a request. Variants are appended, never reordered.
 ///
-/// Source: recording acl/denied.
+/// Source: the error messages follow Consul's responses, as recorded in the transcript acl/denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional, thiserror::Error)]
 pub enum Denial {
     /// The token does not exist, or has expired.

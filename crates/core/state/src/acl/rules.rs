@@ -154,8 +154,12 @@ impl Need<'_> {
         }
     }
 
-    /// True if an ACL rule for `name`, or for a longer name that starts with `name`, might affect
-    /// whether this permission is granted.
+    /// True if an ACL rule for `name` might affect whether this permission is granted. Callers use
+    /// this to discard irrelevant rules.
+    ///
+    /// A rule might matter if its name is a prefix of this permission's name. If this permission
+    /// covers a whole prefix, such as `app/`, rules under that prefix matter too, such as one for
+    /// `app/secret`.
     pub fn depends_on(self, name: &str) -> bool {
         let name = name.as_bytes();
         if self.name.starts_with(name) {
@@ -192,7 +196,8 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Returns the permission that this rule grants.
+    /// Converts this rule to a `Need`, the type that describes an access to be checked. The result
+    /// has the same resource, name and kind of access as the rule.
     pub fn need(&self) -> Need<'_> {
         Need {
             is_prefix: self.is_prefix,

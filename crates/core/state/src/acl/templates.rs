@@ -23,7 +23,7 @@ pub const REPLICATION: &str = "tribune/replication";
 #[derive(Debug)]
 pub struct Template {
     pub name: &'static str,
-    /// The numeric value of the template's UUID.
+    /// The template's id is a UUID in which all bytes but the last are zero. This is the last byte.
     id_number: u8,
     /// True if a token or role that uses the template must supply a name.
     pub needs_name: bool,
@@ -31,9 +31,10 @@ pub struct Template {
     /// Generates the template's rules for the given service or node name.
     ///
     /// The name in each rule must either be a constant, or start with the given name, as
-    /// `web-sidecar-proxy` starts with `web`. The `who-can` command relies on this. When it
-    /// searches for the tokens that may write the service `db`, it assumes that the template gives
-    /// the same answer for `web` as for any other unrelated name.
+    /// `web-sidecar-proxy` starts with `web`. The `who-can` command, which lists the tokens that
+    /// have a permission, relies on this. To find out who may write the service `db`, it evaluates
+    /// the template only once for all unrelated names such as `web` and `api`, because only their
+    /// constant rules can match `db`.
     pub rules: fn(&str) -> Vec<Rule>,
 }
 
@@ -168,8 +169,9 @@ fn built_in_policy(id: &str, name: &str, access_description: &str, access: Acces
     }
 }
 
-/// The rules for the `initial_management` token from the configuration. They apply while the leader
-/// has not yet stored that token in the ACL tables.
+/// Returns rules that allow everything, for the `initial_management` token from the configuration.
+/// They are used only until the leader has stored that token in the ACL tables. After that, the
+/// token is looked up like any other.
 pub(super) fn management() -> NamedRules {
     NamedRules {
         name: "initial_management".into(),

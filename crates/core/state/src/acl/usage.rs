@@ -20,10 +20,10 @@ use crate::NodeName;
 /// The memory limit for an agent's counts of how often each token uses each permission. It is small
 /// enough for all counts to fit into one message to the leader.
 const USAGE_BYTES_MAX: usize = 1 << 20;
-/// To save memory, a token's uses of many different names (such as KV keys) are counted together
-/// under a common prefix. Once a token has used this many names of one resource type, a new name is
-/// shortened to its last slash. At twice as many it is shortened to its first slash, and at three
-/// times as many to the empty prefix.
+/// An agent counts how often each token accesses each resource name, such as a KV key. To save
+/// memory, once a token has used this many names of one resource type, further names are counted
+/// under a prefix: `a/b/c` counts as `a/b/`. At twice as many names it counts as `a/`, and at three
+/// times as many as the empty prefix.
 const NAMES_PER_STEP: usize = 64;
 /// The longest resource name (such as a KV key) whose uses are counted individually. To save
 /// memory, a use of a longer name is recorded as a use of one of its prefixes.
@@ -40,8 +40,9 @@ struct Counts {
     /// How often each permission has been used. The key is a hash of the token, the client's
     /// address and the permission.
     uses: BTreeMap<u64, UsedPermission>,
-    /// How many different permissions `uses` holds for each combination of token, client address
-    /// and resource type. The key is the hash of that combination.
+    /// How many different resource names (such as KV keys) have a usage counter, for each
+    /// combination of token, client address and resource type. The key is the hash of that
+    /// combination. When the number gets large, further names share counters to save memory.
     name_counts: SortedMap<u64, usize>,
     /// The estimated memory size of `uses`.
     bytes: usize,
@@ -137,20 +138,24 @@ impl UsageCounts {
     }
 }
 
-/// Replaces the resource name in the permission `need` with a prefix of it, so that many names
-/// share one counter. A higher `step` gives a shorter prefix. At step 0, only a name longer than
-/// `NAME_BYTES_MAX` is shortened.
+/// Each permission that a token uses gets a usage counter. To save memory, this replaces the
+/// resource name in the permission `need` with a prefix of it, so that many names share one
+/// counter.
+///
+/// `step` rises with the number of different names that the token has used, and a higher `step`
+/// gives a shorter prefix. At step 0, only a name longer than `NAME_BYTES_MAX` is shortened.
 fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     if step == 0 && need.name.len() <= NAME_BYTES_MAX {
         return need;
     }
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {
-        // The mildest way to let several resource names share one usage counter is to cut the name
-        // after its last slash: `a/b/c` becomes `a/b/`. At step 0, only an overlong name gets here.
+        // Cut the resource name after its last slash, so that `a/b/c` and `a/b/d` share one usage
+        // counter, that of `a/b/`. This applies once a token has used many different names (`step`
+        // 1), and before that (`step` 0) to names that are too long to store.
         0 | 1 => bytes.rposition(|byte| *byte == b'/'),
-        // The second stage of shortening keeps the name only up to its first slash: `a/b/c` becomes
-        // `a/`. More names then share one usage counter, which saves memory.
+        // The token has used so many different resource names that more of them must share a usage
+        // counter to save memory. Cut the name after its first slash: `a/b/c` becomes `a/`.
         2 => bytes.position(|byte| *byte == b'/'),
         // The token has accessed so many resource names that counting them separately would take
         // too much memory. Use the empty prefix, so that all further names share one counter.

@@ -186,8 +186,10 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
 fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteError> {
     let replaced = age_clock::expired_conflicting_tokens(writer.tables, row);
 
-    // Validation must not see the expired tokens that the new one replaces. Remove them from a
-    // clone of the ACL tables first, so that the real tables stay unchanged if validation fails.
+    // A new token may reuse the accessor id or the secret of an expired token, which is then
+    // deleted. Validation would reject the new token as a duplicate if it saw the expired one. So
+    // validate against a clone of the ACL tables without the tokens in `replaced`. The real tables
+    // stay unchanged if validation fails.
     let mut remaining = writer.tables.acl.clone();
     for id in &replaced {
         remaining.remove(AclKind::Token, id);
@@ -222,8 +224,9 @@ pub(crate) fn mark_as_copy(writer: &mut Writer<'_>) {
     writer.tables.settings.has_acl_copies = true;
 }
 
-/// Applies a change from the primary datacenter. If another row uses the name or the secret of a
-/// copied row, that other row is removed.
+/// Applies a change to an ACL object (a token, policy or role) that was replicated from the primary
+/// datacenter. Names and secrets must be unique, and the primary's data takes precedence. So if a
+/// different local object has the same name or secret, it is removed.
 pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
     let mut row = match change {
         CopyChange::Put(row) => AclRow::clone(row),
@@ -286,9 +289,9 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
     // Decide whether this write can change what any caller may do. An update can. A new row
     // normally cannot, because no token links to it yet.
     //
-    // The exception is the time before the leader has created the anonymous token. Until then, a
-    // request with an unknown token is not necessarily refused, but falls under the default policy.
-    // Creating the anonymous token ends that, and so changes what such a request may do.
+    // The exception is the leader's initial setup of the ACL tables. Before that setup, a request
+    // with an unknown token is allowed if the default policy is "allow". Afterwards, such a request
+    // is refused.
     let changes_permissions = is_update || !tables.is_initialized();
     if row.is_global() {
         writer.global_rows.push(RowId::acl(row.kind(), &row.id));

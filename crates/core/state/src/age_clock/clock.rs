@@ -35,12 +35,13 @@ pub struct AgeClock {
     /// Readings can thus be compared with wall-clock timestamps that were stored before this clock
     /// existed.
     now_ms: u64,
-    /// The wall-clock timestamp of the last log entry. `None` if the next entry may come from a new
-    /// leader, whose system clock may differ.
+    /// The wall-clock timestamp of the last log entry. This clock advances by the difference
+    /// between that timestamp and the next entry's. `None` if the next entry may come from a new
+    /// leader, because the difference between two machines' clocks does not measure elapsed time.
     last_stamp_ms: Option<u64>,
-    /// Past readings of this clock, oldest first, each with the log index that had been reached by
-    /// then. Log entries from before this clock was started are treated as if they had been written
-    /// at the first reading.
+    /// Pairs of a log index and the cluster's running time when that index had been reached, oldest
+    /// first. They are used to look up how long ago a log entry was written. For an entry from
+    /// before the first pair, the age is counted from that pair.
     marks: Arc<Vec<AgeMark>>,
 }
 
@@ -90,8 +91,9 @@ impl AgeClock {
         let position = self.marks.partition_point(|mark| mark.through < index);
         match self.marks.get(position) {
             Some(mark) => self.now_ms.saturating_sub(mark.at_ms),
-            // `marks` holds past readings of this clock, and none has been taken since the entry
-            // was written. The entry may have been written just now, so its age is 0.
+            // An entry's age is counted from the first mark (a recorded pair of log index and time)
+            // at or after its index. There is no such mark yet, so the entry may have been written
+            // just now.
             None => 0,
         }
     }
@@ -121,11 +123,13 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // Store at most one mark (a log index with its time) per `MARK_INTERVAL_MS`. The new
-            // mark would be for the previous log entry, but compare the last mark with the current
-            // time rather than with that entry's time. This way, the last entry before an idle
-            // period always gets a mark. Otherwise it would take its time from a mark after the
-            // idle period, and would seem too young.
+            // A mark records the time by which a log index was reached, so that the age of data can
+            // be looked up by its index. Store at most one mark per `MARK_INTERVAL_MS`.
+            //
+            // Measure that interval up to the current time, although the new mark would describe
+            // the previous log entry. This way, the last entry before an idle period gets a mark.
+            // Otherwise its age would be counted from a mark after the idle period, and the data
+            // that it wrote would expire late.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
@@ -134,15 +138,16 @@ impl AgeClock {
         }
     }
 
-    /// Pauses this clock until the next log entry is applied, so that the time in between does not
-    /// add to the age of any row.
+    /// Stops counting the cluster's running time until the next log entry is applied. Call this
+    /// when the leader may have changed. Running time is measured between the timestamps of log
+    /// entries, and the clocks of two leaders may disagree.
     pub(crate) fn interrupt(&mut self) {
         self.last_stamp_ms = None;
     }
 
-    /// True if this clock is paused, so that the time until the next log entry will not be counted.
-    /// The clock pauses after an entry that has no command, and thus no timestamp, such as a new
-    /// leader's first entry.
+    /// True if the measurement of the cluster's running time is paused, so that the time until the
+    /// next log entry will not be counted. It pauses after an entry that has no command, and thus
+    /// no timestamp, such as a new leader's first entry.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.last_stamp_ms.is_none()
     }
@@ -165,10 +170,12 @@ impl AgeClock {
 fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // Decide whether the mark `_last` can be dropped to save space. The log entries between
-        // `second_last` and `_last` would then take their time from the next mark, `mark`, and so
-        // would seem younger than they are. The error is at most the time from `second_last` to
-        // `mark`. Drop `_last` if that error is small compared with the age of those entries.
+        // Each mark records the time by which a log index was reached, and a log entry's age is
+        // counted from the first mark at or after it. Decide whether the mark `_last` can be
+        // dropped to save space. The age of its entries would then be counted from the following
+        // mark, `mark`, so they would seem younger than they are. The error is at most the time
+        // from `second_last` to `mark`. Drop `_last` if that is small compared with the age of
+        // those entries.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);

@@ -23,10 +23,11 @@ pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String>
 /// Returns the accessors of the expired tokens that share their accessor or secret with a new
 /// token. Clients cannot see an expired token, so it must not keep them from reusing its ids.
 pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<String> {
-    // The caller removes the expired tokens that this function returns, to free their ids for the
-    // new token. Older versions of Tribune do not remove them, and all servers must apply a write
-    // in the same way. So return nothing until all servers support the data format `LEVEL_EXPIRY`.
-    // The field `age_clock` is set exactly from that upgrade on.
+    // A client may create a token with the same accessor id or secret as an expired one. The caller
+    // then removes the expired tokens that this function returns. Older versions of Tribune do not,
+    // and all servers must apply a write in the same way. So return nothing until the cluster has
+    // upgraded to the data format `LEVEL_EXPIRY`. That upgrade also starts `age_clock`, so the
+    // presence of that clock serves as the test.
     let measures_running_time = tables.system.age_clock.is_some();
     if !measures_running_time || new.kind() != AclKind::Token {
         return Vec::new();

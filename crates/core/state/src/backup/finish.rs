@@ -33,10 +33,12 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     // CA roots in `ca.primary`, so that field reveals such a backup.
     let is_from_secondary = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
-    // If the backup comes from a secondary datacenter, its ACL data was replicated from the
-    // primary. Record that in `has_acl_copies`, so that this datacenter, for example, asks the
-    // primary about tokens that it does not know. All servers must apply a restore in the same way,
-    // so do this only once they all support the tracking of replicated writes (`has_begun`).
+    // If the backup comes from a secondary datacenter, its ACL data is a replica of the primary's.
+    // Record that in `has_acl_copies`, so that this datacenter, for example, asks the primary about
+    // tokens that it does not know.
+    //
+    // Older versions of Tribune do not set the flag here, and all servers must apply a restore in
+    // the same way. `has_begun` is true once all servers run a version that is new enough.
     if is_from_secondary && writer.tables.copies.has_begun() {
         writer.tables.settings.has_acl_copies = true;
     }
@@ -101,9 +103,9 @@ fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, i
     // which recording was never started.
     if staged.has_begun() {
         let previous_history = replace(&mut tables.history, staged);
-        // Older versions of Tribune lack the step below, and replaying an old log entry must give
-        // its original result. So take the step only once the cluster has upgraded to the log
-        // format that introduced it, `LEVEL_SAFETY`, which `has_safety_rules` tests.
+        // Older versions of Tribune do not call `keep_off` during a restore, and replaying an old
+        // log entry must give its original result. So call it only once the cluster has upgraded to
+        // the log format `LEVEL_SAFETY`, which is what `has_safety_rules` tests.
         if tables.has_safety_rules() {
             // Operators turn off the change history for keys that hold secrets, so that no old
             // values are kept. An older backup must not silently turn it back on.
@@ -227,9 +229,10 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
             .node(&node.node)
             .is_some_and(|namesake| namesake.id != node.id);
         if is_name_taken {
-            // The backup has a different node with the same name as the live node. Remove only the
-            // row of the backup's node. Its services and sessions refer to it by name, so they will
-            // belong to the live node, which `put_node` registers below.
+            // `node` belongs to an agent that is running, so it must stay registered after the
+            // restore. But the backup has a different node with the same name. Remove only that
+            // node's row. Its services and sessions refer to it by name, so they will belong to
+            // `node`, which `put_node` registers below.
             restored.unload_node(&node.node);
         }
         // Ignore the results. These writes fail only if a node with a different id has the same

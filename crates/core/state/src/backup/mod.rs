@@ -120,8 +120,10 @@ fn finish_restore(
                     index_max: INDEX_MAX,
                 });
             }
-            // Tell the replication between datacenters (`replication`) which kinds of data the
-            // restore has replaced, such as keys or ACL data.
+            // The restore undoes writes that other datacenters may already have replicated. So
+            // update the replication metadata for each kind of data that it replaces, such as keys
+            // or ACL data. Otherwise those datacenters could confuse new writes with the undone
+            // ones.
             let backup_copies = restored.copies.clone();
             let families = replace_tables(writer, restored, scope, highest_index.max(*saved_at));
             for family in families {

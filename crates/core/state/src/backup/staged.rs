@@ -224,9 +224,10 @@ impl StagedRestore {
         }
         if let Some(replaced) = self.tables.kv.put(row) {
             // A well-formed backup contains each key once, but the tables must stay consistent even
-            // if it has a key twice. The KV history may still refer to the replaced row, because it
-            // stores a key's creation time and author in the row itself. Move that information out
-            // of the row, as any other overwrite of a key does.
+            // if it has a key twice. For a key that was written only once, the KV history reads the
+            // time and author of that write from the key's row. That row has just been replaced, so
+            // copy this information into the history's own table, as any other overwrite of a key
+            // does.
             self.tables.history.convert_to_list(&replaced);
         }
     }

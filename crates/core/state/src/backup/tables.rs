@@ -17,10 +17,12 @@ pub(crate) struct BackupTables {
 }
 
 impl BackupTables {
-    /// Returns a copy for the immutable state from which queries are answered and Raft snapshots
-    /// are written. If a restore is in progress, a snapshot must contain the rows that have arrived
-    /// so far, so the copy includes them. It omits the catalog's lookup tables for those rows,
-    /// because sharing them would slow the restore down.
+    /// Returns a copy of these tables for the immutable state from which queries are answered and
+    /// Raft snapshots are written. If a restore is in progress, a snapshot must contain the rows
+    /// that have arrived so far, so the copy includes them.
+    ///
+    /// The copy omits the catalog's lookup tables for those rows. They are copy-on-write trees, so
+    /// sharing them would make the restore copy tree nodes for nearly every further row.
     pub fn for_view(&self) -> BackupTables {
         let staged = self
             .staged
@@ -42,8 +44,9 @@ impl BackupTables {
 
     pub fn load_row(&mut self, row: Row) {
         if let Some(staged) = &mut self.staged {
-            // The row comes from a Raft snapshot that was taken during a restore. The same `load`
-            // call succeeded before the snapshot was taken, so it cannot fail here.
+            // This server is loading a Raft snapshot that was taken while a backup was being
+            // restored, and `row` is one of the backup's rows. Loading the row cannot fail, because
+            // it already succeeded when the row first arrived from the backup.
             let _ = Arc::make_mut(staged).load(row);
         }
     }

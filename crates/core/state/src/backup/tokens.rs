@@ -70,9 +70,9 @@ pub struct TokenUse {
 /// a summary of the tokens that the restore keeps, removes and adds.
 ///
 /// Rows that are added to `restored` get indexes above `saved_at`, the index at which the backup
-/// was saved, so that they count as new writes. Another datacenter may already have replicated
-/// everything up to `saved_at`. If that datacenter lacked a row with a lower index, it would
-/// conclude that it had seen the row before, and that the row had since been deleted.
+/// was saved, so that replication treats them as new writes. Otherwise a datacenter that has
+/// already replicated everything up to `saved_at` would take them for rows that it had seen and
+/// that were since deleted.
 pub fn keep_needed(
     present: &AclTables,
     (restored, saved_at): (&mut AclTables, Index),
@@ -110,10 +110,12 @@ pub fn keep_needed(
     changes
 }
 
-/// A restore replaces the ACL tokens with those in the backup, but keeps any current token that an
-/// agent reports as in use. This returns the hashed secrets of the tokens for which such a report
-/// would matter, and has not arrived in `usage`. Without a report, each of these tokens will be
-/// removed or lose permissions.
+/// A restore replaces the ACL tokens with those in the backup, but keeps a current token if an
+/// agent reports that it uses the token. This returns the hashed secrets of the tokens that only
+/// such a report could save, and that no agent has reported in `usage`.
+///
+/// The restore will remove each of these tokens, or replace it with the backup's version, which
+/// lacks some of its permissions.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
     let has_manager = has_common_manager(present, restored);
     tokens(present)
@@ -127,32 +129,34 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
         .collect_set()
 }
 
-/// Whether one of the cluster's current ACL tokens must survive a restore. If so, the token is
-/// added to those from the backup.
+/// A restore replaces the ACL tokens with those in the backup, which could lock out agents and
+/// operators. This says whether one of the cluster's current tokens must therefore be kept, by
+/// adding it to the backup's tokens.
 enum TokenNeed {
     Always,
     /// The token survives the restore only if an agent reports that it uses the token, and so would
     /// be locked out without it. The value is the hash of the token's secret, by which agents
     /// identify the token in their reports.
     IfInUse(u64),
-    /// The backup contains the same token, with at least the permissions that the token has now. So
-    /// the restore can simply use the backup's version.
+    /// The backup already contains this token, with at least the permissions that it has now. Its
+    /// holder loses no access through the restore, so the current token need not be kept.
     Covered,
     /// The restore does not carry the token over from the running cluster, even if an agent reports
     /// that it uses the token.
     Never,
 }
 
-/// Decides whether the current token `row` must survive a restore, which otherwise replaces all
-/// tokens with those in the backup. For example, the tokens of agents, of replication and of the
-/// operator who requested the restore must keep working.
+/// A restore replaces all ACL tokens with those in the backup. This decides whether the current
+/// token `row` must be kept nevertheless.
 ///
-/// Nothing needs to be done if the backup has the same token with all its current permissions, or
-/// with `acl:write`, which lets it grant itself any permission.
+/// There is no need to keep it if the backup has the same token with all its current permissions,
+/// or with `acl:write`, which lets it grant itself any permission. Otherwise it is kept if it
+/// requested the restore, or if its permissions show that it serves an agent or replication. Most
+/// other tokens are kept only if an agent reports using them.
 ///
 /// Someone must also still be able to manage ACLs. `has_manager` is true if a token that never
-/// expires has `acl:write` both before and after the restore. If there is none, all current tokens
-/// that have `acl:write` and never expire must survive.
+/// expires has `acl:write` both before and after the restore. If `has_manager` is false, each
+/// current token that has `acl:write` and never expires is kept.
 fn token_need(
     present: &AclTables,
     row: &AclRow,
@@ -186,11 +190,12 @@ fn token_need(
 }
 
 /// Returns the backup's version of the cluster's current token `row`. A restore brings that
-/// version's permissions back where it can, because the operator may be restoring in order to undo
-/// a bad change to them.
+/// version's permissions back, because the operator may be restoring in order to undo a bad change
+/// to them.
 ///
-/// Returns `None` if the backup lacks the token. Also returns `None` if `row` may manage ACLs or
-/// act as an agent's token, and the backup's version may not.
+/// Returns `None` if the backup lacks the token. Also returns `None` if the backup's version could
+/// not do the token's present job: `row` may manage ACLs or act as an agent's token, and the
+/// backup's version may not. Going back to that version could lock out an operator or an agent.
 fn usable_version<'a>(
     present: &AclTables,
     row: &AclRow,
@@ -284,8 +289,8 @@ fn is_agent_grant(tables: &AclTables, grant: &Grant) -> bool {
 }
 
 /// True if the token looks like one that a secondary datacenter uses for replication. A restore
-/// must keep it even if the secondary is unreachable and cannot say that it uses the token. Tokens
-/// that `setup` created in older versions of Tribune are recognised by their description.
+/// must keep such a token, or replication would stop. Tokens that `setup` created in older versions
+/// of Tribune are recognised by their description.
 fn serves_replication(tables: &AclTables, token: &AclRow) -> bool {
     tables.all_grants(token).any(Grant::is_for_replication)
         || token.description.starts_with("Replication to ")
@@ -342,9 +347,9 @@ fn covers_permissions(
 /// may be restoring in order to undo a bad change to the token, so the token gets the permissions
 /// of `old` back, in addition to its current ones.
 ///
-/// That can also bring back a permission that was revoked on purpose. To keep such a permission
-/// from reaching other datacenters, the token gets the modify index of `old`, so that replication
-/// does not see a new write.
+/// That can also bring back a permission that was revoked on purpose. The operator has asked to
+/// roll back only this datacenter, so the permission must not spread to others. The token therefore
+/// gets the modify index of `old`, so that replication does not see a new write.
 fn keep_token(
     present: &AclTables,
     row: &AclRow,
@@ -362,10 +367,10 @@ fn keep_token(
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // `kept` is the current token that must survive the restore. The backup may have a token with
-    // the same secret, and two tokens must not share a secret. So give `kept` the accessor id of
-    // the backup's token, which `kept` then overwrites. Do this even if `usable_version` has
-    // rejected the backup's token, in which case `old` is `None`.
+    // `kept` is a current token that must survive the restore. The backup may have a token with the
+    // same secret, and two tokens must not share a secret. So `kept` must replace that token,
+    // whatever its permissions are. Tokens are stored by accessor id, so give `kept` the accessor
+    // id of the token to replace.
     if let Some(same_secret) = same_token(restored, row) {
         kept.id = same_secret.id.clone();
         kept.create_index = same_secret.create_index;
@@ -402,9 +407,10 @@ fn carry_over_grants(
                     name: String::new(),
                 });
             }
-            // The token links to a role, which may be different or missing in the backup. Leave the
-            // link out of the result. This loop also visits the role's policies and identities, so
-            // the token gets those directly.
+            // The token that must survive the restore links to a role. In the backup, that role may
+            // be missing or have other permissions, so drop the link. The token keeps its
+            // permissions, because this loop also visits the role's policies and identities, and
+            // attaches them directly.
             Grant::Link { .. } => {}
             other => grants.push(other.clone()),
         }
@@ -412,12 +418,13 @@ fn carry_over_grants(
     grants
 }
 
-/// Returns a copy of `row`, a row of the running cluster, with its create and modify indexes raised
-/// above `saved_at`, the index at which the backup was saved.
+/// A restore carries some current tokens and policies over into the backup's data. This returns a
+/// copy of one such `row`, with its create and modify indexes raised above `saved_at`, the index at
+/// which the backup was saved.
 ///
-/// `row` can have lower indexes if the backup comes from another cluster. A datacenter that has
-/// replicated up to `saved_at` would then assume that it had already seen the row, and would not
-/// treat it as a new write.
+/// `row` can have lower indexes if the backup comes from another cluster. A secondary datacenter
+/// that had replicated that cluster's writes up to `saved_at` would then assume that it had already
+/// seen the row, and would not treat it as a new write.
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
     let create_index = after(row.create_index);

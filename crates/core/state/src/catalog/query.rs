@@ -246,8 +246,9 @@ impl CatalogQuery {
             | Catalog::Census => {
                 vec![Topic::Nodes, Topic::Services, Topic::Checks]
             }
-            // The query `Nothing` always has an empty answer, so waking it is wasted work. Let it
-            // wait for a change to the cluster's own settings, which is rare.
+            // `Nothing` stands for a query about data that never exists here, such as the services
+            // of another cluster. Its answer is always empty, so it should wake as seldom as
+            // possible. Changes to the cluster's own settings (`Topic::System`) are rare.
             Catalog::Nothing => vec![Topic::System],
         }
     }

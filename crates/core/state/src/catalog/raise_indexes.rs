@@ -58,8 +58,11 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
 }
 
 /// Raises the blocking-query index of the instance's service, after one of the instance's checks
-/// has changed. For a proxy or a Connect-native instance, this also raises the index of the Connect
-/// queries that return it. The caller's `Event::Check` wakes the service's queries.
+/// has changed. This does not wake the queries for that service, so the caller must emit an
+/// `Event::Check`.
+///
+/// For a proxy or a Connect-native instance, this also raises the index of the Connect queries that
+/// return it, and wakes those queries.
 pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
     let indexes = &mut writer.tables.catalog.indexes;
     indexes.set_service(&row.service, writer.index);

@@ -171,9 +171,9 @@ fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
     }
 }
 
-/// Each read may do only a limited amount of work, measured in steps. Returning one check of an
-/// instance costs this many steps. With `FILTER_STEPS_MAX`, about 16 million, that limits an answer
-/// to two million checks.
+/// Each read has a budget of about 16 million steps of work (`FILTER_STEPS_MAX`), which it spends
+/// on filtering rows and on building its answer. Returning one check of an instance costs this many
+/// steps, so an answer can have at most two million checks.
 ///
 /// The limit is needed because every instance repeats the checks of its node, so an answer can be
 /// much larger than the catalog itself.

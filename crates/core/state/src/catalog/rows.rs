@@ -94,8 +94,10 @@ pub struct ServiceRow {
     /// The instance's port, or 0 if it has none.
     pub port: i64,
     pub weights: Weights,
-    /// The destination service of a proxy, or empty for other instances. This is a copy of
-    /// `Proxy.DestinationServiceName`, which is also stored in `other`.
+    /// The destination service of a proxy, or empty for other instances. This is the API field
+    /// `Proxy.DestinationServiceName`, which the catalog needs in order to find the proxies of a
+    /// service. The whole `Proxy` object is also stored as the client sent it, in the field
+    /// `other`.
     pub proxy_destination: ServiceName,
     /// True if the instance implements the mesh's protocol itself, without a proxy. This is a copy
     /// of `Connect.Native`, which is also stored in `other`.

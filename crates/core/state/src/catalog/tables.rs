@@ -39,9 +39,10 @@ pub struct CatalogTables {
     checks_by_instance: RowSet<ByInstance>,
     /// The checks that do not pass.
     pub(crate) failing: HotSet<(NodeName, CheckId)>,
-    /// The instances whose service name contains a capital letter. Listings normally check ACLs
-    /// once per service, using its name in lower case. ACL rules are case-sensitive, so these
-    /// services must be checked instance by instance.
+    /// The instances whose service name contains a capital letter. The catalog ignores case, so
+    /// instances registered as `Web` and `web` belong to one service, but ACL rules are
+    /// case-sensitive. A listing normally checks ACLs once per service, with the lower-case name.
+    /// For a service in this set, it must check each instance's own spelling.
     pub(crate) capitalised: HotSet<(ServiceName, InstanceKey)>,
     /// The mesh endpoints, keyed by the service that they serve.
     pub(crate) by_connect: HotSet<(ServiceName, InstanceKey)>,

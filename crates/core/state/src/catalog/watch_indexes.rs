@@ -110,13 +110,13 @@ impl WatchIndexes {
             .unwrap_or(self.all.node_extinct)
     }
 
-    /// A blocking query for a service without instances wakes when an instance is registered. It
-    /// must also wake when the index that it reports rises, and this returns the kind of change
-    /// that causes that.
+    /// Returns the topic (the kind of change) that raises the index of a service without instances.
+    /// A blocking query for such a service must wait on this topic too, because it has to return
+    /// when its index rises, even if its result is still empty.
     ///
-    /// The query reports the index at which any service was last removed, so the result is normally
-    /// `Topic::ServiceRemoved`. If no service has ever been removed, the reported index rises with
-    /// every change to a service, and the result is `Topic::Services`.
+    /// That index is normally the one at which any service was last removed, so the topic is
+    /// `Topic::ServiceRemoved`. If no service has ever been removed, the index rises with every
+    /// change to a service, and the topic is `Topic::Services`.
     pub fn topic_of_absent(&self) -> Topic {
         if self.no_service_ever_removed() {
             Topic::Services

@@ -17,8 +17,8 @@ pub const LEFT_SERVERS_MAX: usize = 64;
 pub enum LeaveReason {
     /// The server asked to leave because it was shutting down. It rejoins when it starts again.
     Stopped {
-        /// The id of the server process that was shutting down. The server gets a new id when it
-        /// restarts.
+        /// The random id of the server process that asked to leave. The server may rejoin only with
+        /// a different id, which shows that it has restarted and is not still shutting down.
         process: u64,
     },
     /// The server was removed because it was no longer running. It may rejoin by itself.
@@ -36,7 +36,9 @@ pub enum LeaveReason {
 pub struct LeftServer {
     pub server: ServerRow,
     pub reason: LeaveReason,
-    /// The time at which the server left, on the clock of [`super::System::running_ms`].
+    /// When the server left, measured in the cluster's running time
+    /// ([`super::System::running_ms`]). That clock advances only while the cluster runs, so the
+    /// value is not a date.
     pub since_ms: u64,
 }
 
@@ -66,10 +68,10 @@ pub(super) fn leave(
 ) -> bool {
     let previous = left_servers.get(&raft_id).cloned();
     let is_member = servers.get(&raft_id).is_some();
-    // The reason `Pruned` means that the server should be forgotten entirely. If it is already out
-    // of `servers`, just delete it from `left_servers`. Otherwise, it must first be added to
-    // `left_servers` below, because that makes the leader remove it from Raft. `remove_server`
-    // deletes that entry afterwards.
+    // The reason `Pruned` means that the server should be forgotten entirely. If it is not a member
+    // of the cluster, just delete it from `left_servers`, the list of departed servers. A member
+    // must first be put on that list, because the leader removes the listed servers from Raft.
+    // `remove_server` then takes it off the list again.
     if reason == LeaveReason::Pruned && !is_member {
         let was_listed = left_servers.remove(&raft_id).is_some();
         return was_listed;

@@ -136,8 +136,9 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         SystemCommand::Mode(wanted) => {
             let is_changed = mode::set(&mut writer.tables.settings.mode, *wanted, writer.index);
             if is_changed && *wanted == Mode::Serving {
-                // The cluster accepts client writes again, so cancel any unfinished restore from a
-                // backup. If the restore finished later, it would overwrite those writes.
+                // The cluster is switching to the mode in which it accepts clients' writes,
+                // typically from read-only standby. Cancel any unfinished restore from a backup. If
+                // the restore finished later, it would overwrite those writes.
                 writer.tables.backup.staged = None;
             }
             is_changed

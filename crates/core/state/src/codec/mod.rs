@@ -52,9 +52,12 @@ pub enum DataFormat {
     Two = 2,
 }
 
-/// The first byte of every encoded log entry, snapshot record or message. Both data formats that
-/// exist so far use the value 1. A future data format will use a different value, so that this
-/// version of Tribune rejects data that it cannot read.
+/// The first byte of every encoded log entry, snapshot record or message. An incompatible future
+/// encoding will use a different value, so that this version of Tribune rejects data that it cannot
+/// read.
+///
+/// This byte is not the number of the `DataFormat`: it is 1 for both `DataFormat::One` and
+/// `DataFormat::Two`.
 const MARK: u8 = 1;
 
 /// The byte that follows an encoded answer if ACLs have filtered it.

@@ -81,8 +81,8 @@ fn is_covered_by_wildcard(tables: &Tables, gateway_kind: &str, service: &Service
 /// query.
 ///
 /// These are the gateways' own service names. If a gateway is configured for the wildcard `*`, the
-/// queried service is included too, because its instances determine whether the wildcard applies to
-/// it.
+/// queried service is included too. Whether the wildcard covers a service depends on whether the
+/// service has instances in the mesh, so a change to its instances can add or remove the gateway.
 fn dependencies(tables: &Tables, query: &CatalogQuery) -> Option<Vec<ServiceName>> {
     let (kind, service) = gateway_kind_and_service(query)?;
     let mut names = Vec::new();

@@ -102,11 +102,12 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list(ALL_KINDS) {
         insert(writer.tables, EntryRow::clone(row));
-        // In log formats older than `LEVEL_ADDRESSES`, a bug in the lookup of non-ASCII names could
-        // free a virtual IP address that a configuration entry still needed. That may have happened
-        // on some servers but not on others. The `insert` above has reserved the entry's addresses
-        // anew. Report every entry with a non-ASCII name as changed, even if this server had lost
-        // nothing, so that all servers report the same changes to their clients.
+        // This runs once, when the cluster upgrades its log format to `LEVEL_ADDRESSES`. Before
+        // that upgrade, a bug with non-ASCII names could free a virtual IP address that a
+        // configuration entry still needed, on some servers but not on others. The `insert` above
+        // has reserved the entry's addresses anew, which may have changed them. All servers must
+        // report the same changes to their clients, so report every entry with a non-ASCII name as
+        // changed.
         let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
         if !is_ascii {
             touch(writer, row.key());
@@ -120,7 +121,8 @@ fn insert(tables: &mut Tables, mut row: EntryRow) {
     row.addresses.resize(services.len(), NO_ADDRESS);
     for (service, address) in services.iter().zip(&mut row.addresses) {
         // If the configuration entry already records a virtual IP address for this service, as it
-        // does when loaded from a snapshot, try to keep that address.
+        // does when loaded from a snapshot, ask for that address again. If another service has
+        // taken it, `pin` returns a different one.
         let preferred = *address;
         *address = tables.catalog.virtuals.pin(service, preferred);
     }

@@ -44,12 +44,14 @@ pub(crate) struct FeedJournal {
     /// Every row change after this index is still stored here. `None` until the first log entry is
     /// applied.
     complete_after: Option<Index>,
-    /// The index at which all subscribers to row changes were last woken and given the current
-    /// index. That happens when this buffer of changes is cleared, and each time half of its
-    /// capacity has been filled with new changes.
+    /// The Raft index at which all subscribers to row changes were last woken and told to continue
+    /// from the current index. That happens when this buffer of changes is cleared, and each time
+    /// half of its capacity has been filled with new changes.
     ///
-    /// Without these wake-ups, an idle subscriber's index would become older than everything in the
-    /// buffer, and the subscriber might have to fetch all its rows again.
+    /// Without these wake-ups, a subscriber whose rows never change would keep asking for the
+    /// changes since a very old index. Once the buffer had dropped that far, it could not tell
+    /// whether the subscriber had missed any, and the subscriber might have to fetch all its rows
+    /// again.
     pub turned: Index,
     /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
     /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
@@ -59,9 +61,8 @@ pub(crate) struct FeedJournal {
     /// index. Otherwise, an idle subscriber would stay at an index older than any change that the
     /// journal still holds, and might have to fetch all its rows again.
     bytes_since_turn: usize,
-    /// The KV keys that were recently deleted because the session that held them ended. This list
-    /// serves only `HistoryQuery::SessionDeletions`, and is not sent to the clients that subscribe
-    /// to row changes.
+    /// The KV keys that were recently deleted because the session that held them ended. Clients can
+    /// list them with `HistoryQuery::SessionDeletions`, to find out why a key has disappeared.
     pub session_deletions: RecentDeletions,
 }
 
@@ -83,10 +84,11 @@ struct Page {
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
         self.set_bit(slot.class);
-        // Append `slot` to the array `self.slots`. That fails if the array is not allocated yet, or
-        // if a clone of `self` shares the array and has taken the next position. In that case,
-        // switch to a private copy of the array and try again. The loop body runs at most once,
-        // because the next position is always free in the copy.
+        // Append `slot`, which holds one row change, to the array `self.slots`. Clones of this page
+        // share that array, and each of its elements can be set only once. So appending fails if a
+        // clone has already set the next element, or if the array is not allocated yet. In that
+        // case, switch to a private copy of the array and try again. The second attempt always
+        // succeeds.
         while let Some(refused) = self.try_fill_next(slot) {
             self.copy_to_own_array();
             slot = refused;
@@ -116,11 +118,11 @@ impl Page {
             .collect();
     }
 
-    /// Returns false if this block of row changes is sure to contain no change of the kind that
-    /// `class` describes, so that the caller can skip the block.
+    /// Returns false if this block of row changes is sure to contain no change to the group of rows
+    /// that `class` names, so that the caller can skip the block.
     ///
-    /// The check is made only if `class` stands for the instances of one particular service. For
-    /// any other kind of row, the result is always true.
+    /// This shortcut is used only if that group is the instances of one particular service. For any
+    /// other group, the result is true.
     fn may_have(&self, class: RowClass) -> bool {
         if !matches!(class, RowClass::Instance { .. }) {
             return true;
@@ -274,9 +276,10 @@ impl FeedJournal {
             .into_iter()
             .flat_map(|catalogs| catalog_changes(catalogs, events));
 
-        // The buffered changes are useless if the log entry has replaced the whole state, so clear
-        // them. Also clear them, instead of recording the entry, if its changes alone would fill
-        // more than half of the buffer.
+        // Clear the buffer of changes if the log entry has replaced the whole state, because the
+        // buffered changes are then useless. Also clear it, instead of recording the entry, if the
+        // entry's changes alone would fill more than half of it. That bounds the work and memory
+        // for one entry. In both cases, subscribers may have to fetch all their rows again.
         let mut must_clear = events.contains(&Event::Reset);
         let mut entry_bytes = 0;
         let changed_rows = key_rows.chain(catalog_rows).chain(mesh_rows);
@@ -311,8 +314,9 @@ impl FeedJournal {
     /// Empties this buffer of recent row changes, so that it covers only the changes after `index`.
     /// This also makes the blocking queries of all clients that are waiting for row changes return.
     pub fn clear(&mut self, index: Index) {
-        // Reset every field except `session_deletions`. That list answers a separate query, and
-        // stays valid without the recorded row changes.
+        // Drop all recorded row changes, but keep `session_deletions`, the list of keys that were
+        // recently deleted because their session ended. That list does not depend on the recorded
+        // changes, and clients can still query it.
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
             complete_after: Some(index),
@@ -373,8 +377,9 @@ impl FeedJournal {
         // last filter in this function removes the ones that the subscriber already has.
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
-        // First skip whole pages that are too old or have no wanted row. Then apply the same two
-        // tests to each change in the remaining pages.
+        // The changes are stored in blocks called pages. First skip each page whose changes the
+        // subscriber has all seen, or that has no change to the rows it subscribes to. Then apply
+        // the same two tests to each change in the remaining pages.
         let pages = once(&self.last_page)
             .chain(self.full_pages.newest_first())
             .take_while(move |page| page.newest_first().next().is_none_or(is_new))

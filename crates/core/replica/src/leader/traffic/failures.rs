@@ -57,8 +57,8 @@ pub(super) struct Observation {
 
 impl Failures {
     /// Uses a proxy's report to update whether the calls from one service to another count as
-    /// failing. Errors can start or extend an outage. An outage expires on its own, but successful
-    /// calls can bring its end forward.
+    /// failing. With enough errors, they count as failing at least until the proxy's next report is
+    /// due, and further errors extend that period. Successful calls can shorten it.
     ///
     /// `recent` is the sum of what all proxies have reported in the last seconds, including this
     /// report.
@@ -70,11 +70,11 @@ impl Failures {
         let shows_success = self.extend_streak(observation.counts);
         let errors = observation.counts.errors();
         if errors == 0 {
-            // The proxy that sent this report saw no errors. If it saw successful calls, and an
-            // outage is recorded between the calling and the called service, shorten that outage.
-            // Do not end it at once, because calls through other proxies may still fail. Those
-            // proxies would report a further error within `repeats_within` of the last error, so
-            // the outage lasts until then at most.
+            // The proxy that sent this report saw no errors. If it saw successful calls, shorten
+            // any outage that is recorded between the calling and the called service. Do not end it
+            // at once, because calls through other proxies may still fail. A proxy with failing
+            // calls sends a report at least once per `repeats_within`. So the outage can end once
+            // that time has passed since the last error.
             if shows_success && let Some(outage) = &mut self.outage {
                 let next_report_due_at = self.last_error_at + observation.repeats_within;
                 outage.until = outage.until.min(next_report_due_at);
@@ -92,10 +92,10 @@ impl Failures {
         // apart than reports, the called service would seem to recover between two failed calls. In
         // that case, wait for twice the time between the last two errors.
         let streak_errors = self.streak.errors();
-        // Find out whether the calling service makes calls only rarely. If so, its calls must keep
-        // counting as failing during the long gaps between errors. There are two signs of rare
-        // calls: the proxy has just reported only a few errors, and they continue a run of errors
-        // from earlier reports, with no successful call in between.
+        // If a service makes calls only rarely, its errors are far apart, and the called service
+        // would seem to recover between them. So detect rare calls, in order to keep the outage
+        // open for longer. Calls count as rare if this report has only a few errors, although no
+        // call has succeeded since the errors of earlier reports.
         let continues_streak = streak_errors > errors;
         let calls_are_rare = errors < BAD_CALLS_MIN && continues_streak;
         let keep_open_for = if calls_are_rare {
@@ -104,12 +104,13 @@ impl Failures {
             Duration::ZERO
         };
         let mut until = at.now + keep_open_for.max(observation.repeats_within);
-        // `until` is the time up to which the calls between the two services count as failing. If
-        // calls are rare, it lies twice the gap between the last two errors in the future.
+        // `until` is the time up to which the calls between the two services count as failing. For
+        // rare calls, it was computed from the gap between the last two reports of errors.
         //
-        // The proxies of both services may report the same failed call. The second report then
-        // looks like a new error after a tiny gap, which would make `until` too early. So if a
-        // report adds no new error, do not let it bring the end of the outage forward.
+        // The proxies of both services may report the same failed call. That makes the gap tiny,
+        // and `until` too early. The count `streak_errors` includes each failed call only once, so
+        // it does not rise for such a second report. In that case, do not bring the end of the
+        // outage forward.
         let is_repeated_report = streak_errors == streak_errors_before;
         if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);
@@ -141,9 +142,10 @@ impl Failures {
             return true;
         }
         self.streak.add(reported);
-        // `self.streak` must count only calls that failed in a row. If a proxy has just reported
-        // errors, but the sum with the earlier counts includes a successful call, the run of errors
-        // was interrupted. Start a new run with only the counts that were just reported.
+        // `self.streak` must count only calls that failed in a row. It adds up the reports from the
+        // proxies of both services, and the total can reveal a successful call that the latest
+        // report alone did not show. The run of errors was then interrupted, so start a new run
+        // with only the latest report.
         if reported.errors() > 0 && has_success(self.streak) {
             self.streak = reported;
         }

@@ -62,8 +62,9 @@ pub(crate) struct Traffic {
     hour: Series<60, 60>,
     /// The time at which this server became the leader.
     leader_since: Duration,
-    /// The one-hour call history (`hour`) loses its oldest minutes if it exceeds its memory limit.
-    /// This is the wall time, in seconds, up to which data was lost that way.
+    /// The statistics of the last hour's calls between services (`hour`) lose their oldest minutes
+    /// if they exceed their memory limit. This is the wall time, in seconds, up to which they were
+    /// lost. It is used to tell users how far back the statistics go.
     dropped_until_s: u64,
     next_cleanup: Duration,
 }
@@ -108,10 +109,10 @@ impl Traffic {
 
     /// Adds the calls that the reporting proxy has received from other services.
     fn add_received(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
-        // The leader keeps statistics for each (caller, called service) pair. It limits both the
-        // total number of pairs and the number of callers of one service. `pairs_max` combines the
-        // two limits: it is the total at which either one would be reached by adding callers of
-        // `report.service`. Further callers are counted together under the name `*`.
+        // The leader keeps statistics for each (caller, called service) pair. It limits the number
+        // of pairs, and also the number of callers of any one service. `pairs_max` is how many
+        // pairs may be stored in all before a new caller of `report.service` would exceed one of
+        // those limits. Further callers are counted together under the name `*`.
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
             let calls = &received.calls;

@@ -35,8 +35,8 @@ const UNCONFIRMED_PAIRS_MAX: usize = 5000;
 /// `UNCONFIRMED_PAIRS_MAX`.
 pub(super) const DESTINATIONS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 256;
-/// The leader forgets that one service calls another if the called service's proxy has not reported
-/// that for this long.
+/// For its traffic statistics, the leader remembers which services call each service. It forgets a
+/// caller if the called service's proxy has not mentioned that caller for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const UNCONFIRMED_SILENCE_MAX: Duration = Duration::from_secs(3600);
 /// Each minute, a proxy sends the leader the list of services that call it. After this long without
@@ -92,9 +92,9 @@ pub(super) struct Pairs {
     /// The (caller, called service) pairs that the called service's proxy has reported.
     confirmed: Sightings,
     /// The (caller, called service) pairs that the leader first learned of from the caller's proxy,
-    /// grouped by the caller's name. They are kept apart from `confirmed`, so that they cannot
-    /// displace pairs that a called service's proxy has reported. A pair is removed after
-    /// `UNCONFIRMED_SILENCE_MAX` without an update.
+    /// grouped by the caller's name. A caller can claim to call any number of services. So these
+    /// pairs have their own size limit, and cannot use up the room in `confirmed`. A pair is
+    /// removed after `UNCONFIRMED_SILENCE_MAX` without an update.
     unconfirmed: SortedMap<String, Sightings>,
     /// The total number of entries in all inner maps of `unconfirmed`.
     unconfirmed_count: usize,
@@ -107,8 +107,8 @@ type Sightings = SortedMap<Arc<Pair>, Sighting>;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sighting {
     reported_at: Duration,
-    /// True if the proxy of the called service, and not only that of the caller, has told the
-    /// leader about calls between the two services.
+    /// True if the called service's proxy has reported calls between the two services. False if the
+    /// leader has only the caller's word for them, which does not show that any call has arrived.
     is_confirmed: bool,
     /// True if the called service's proxy has allowed at least one call.
     pub was_allowed: bool,
@@ -124,16 +124,13 @@ impl Sighting {
 }
 
 impl Pairs {
-    /// `self.confirmed` holds the (caller, called service) pairs that the proxies of called
-    /// services have reported. This returns the size up to which that map may grow while new
-    /// callers of `destination` are added.
+    /// Returns the size up to which `self.confirmed`, the map of (caller, called service) pairs,
+    /// may grow while new callers of `destination` are added. That size respects two limits:
+    /// `PAIRS_MAX` pairs in all, and `CALLERS_MAX` callers of one service.
     ///
-    /// The result is at most `PAIRS_MAX`. It is also at most the number of pairs of all other
-    /// services plus `CALLERS_MAX`, which keeps `destination` from getting more than `CALLERS_MAX`
-    /// callers.
-    ///
-    /// This function scans all known callers of `destination`. So call it once for a proxy's whole
-    /// list of callers, and pass the result to each call of `receive`.
+    /// Counting the callers of a service takes a scan, whereas the size of the map is known at
+    /// once. So call this function once for each report of a proxy, and pass the result to
+    /// `Pairs::receive` for each caller in the report.
     pub fn room_for(&self, destination: &str) -> usize {
         // Count the known callers of `destination`. The map is sorted by destination and then by
         // caller, so an empty caller name marks the start of their range.
@@ -181,9 +178,9 @@ impl Pairs {
         self.confirmed.len() < pairs_max || self.confirmed.contains_key(pair)
     }
 
-    /// Records a (caller, called service) pair that the caller's proxy has reported. Returns the
-    /// key under which to count the calls. If there is no room for another pair, both names in that
-    /// key are `*`.
+    /// Records that a caller's proxy has reported sending calls to a service. Returns the (caller,
+    /// called service) pair under which to count the calls. The number of stored pairs is limited,
+    /// and beyond that limit both names in the returned pair are `*`.
     pub fn send(&mut self, now: Duration, pair: Pair) -> Arc<Pair> {
         if let Some((confirmed, _)) = self.confirmed.get_key_value(&pair) {
             return confirmed.clone();

@@ -128,10 +128,11 @@ impl Tally {
 }
 
 /// The calls from one service (the source) to another (the destination), as the proxies at both
-/// ends have counted them. The source's proxy sends its counts only while calls are failing or have
-/// recently failed.
+/// ends have counted them. The first four counters come from the destination, and the last four
+/// from the source.
 ///
-/// The first four counters come from the destination, and the last four from the source.
+/// The destination's counts are enough while calls succeed. So the source's proxy reports only
+/// while calls are failing or have recently failed, and its counters are otherwise zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     /// The calls that the destination received and allowed.
@@ -189,18 +190,20 @@ impl Counts {
         }
     }
 
-    /// Returns the number of failed calls. A call counts once even if the proxies of the calling
-    /// and the called service both saw it fail.
+    /// Returns the number of failed calls, including those that never reached the called service.
     ///
-    /// Proxies of older Tribune versions do not say which failures both sides saw, so adding up the
-    /// two sides' counts may count a failure twice. To limit the overcount, that sum is capped at
-    /// the number of calls that reached the called service.
+    /// A call normally counts once, even if the proxies of both the calling and the called service
+    /// saw it fail. But proxies of older Tribune versions do not say which failures both sides saw,
+    /// so some of their failures may count twice.
     pub fn errors(self) -> u64 {
-        // Below, the error counts of the proxies at both ends are added up, which may count a
-        // failure twice. So cap the sum at `errors_max`, the number of calls that reached the
-        // called service. That service's proxy reports the number as `received`, but its report may
-        // be late. `unanswered` and `error_responses` also count only calls that reached the
-        // service, so use the highest of the three.
+        // Count the calls that reached the called service and then failed. The proxies at both ends
+        // may have counted the same failure, so cap their sum at `errors_max`, the number of calls
+        // that arrived.
+        //
+        // The called service's proxy reports that number as `received`, but its report may be late.
+        // Two other counters are lower bounds for it: the error responses that this proxy sent, and
+        // the calls that the caller's proxy delivered without getting a complete response
+        // (`unanswered`). Use the highest of these three counters.
         let errors_max = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         let failed_after_arrival = self

@@ -53,10 +53,10 @@ pub(crate) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
         // Always let through a `Hello` that describes its own sender. It is needed to decide
         // whether to accept that sender's other messages.
         MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
-        // The sender has sent this server's own `Hello` back to it. A server does that when it
-        // believes that this server belongs to a different cluster, and wants an up-to-date `Hello`
-        // to check that. Always reply, because either server may have outdated information about
-        // the other.
+        // By convention, a server asks for a fresh `Hello` (this server's description of itself) by
+        // sending the last one back. It does so to check whether this server still belongs to a
+        // different cluster. Reply even if the sender seems to belong to another cluster, because
+        // that information may be outdated too.
         MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
             if let Some(own_hello) = membership.hello() {
                 outbox.send(
@@ -67,10 +67,10 @@ pub(crate) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
             false
         }
         _ if membership.is_foreign(message.from, log.view(), log.members()) => {
-            // The sender's last `Hello` says that it is not in this cluster, so its message is
-            // dropped. But either server may have outdated information about the other. So, from
-            // time to time, send it two messages: this server's `Hello`, and its own last `Hello`.
-            // A server that gets its own `Hello` back replies with an up-to-date one.
+            // Servers state their cluster in `Hello` messages. The sender's last one placed it
+            // outside this cluster, so drop its message. But either side may have outdated
+            // information about the other. So from time to time, send our current `Hello`, and also
+            // send the sender's last `Hello` back to it, which asks it for a fresh one.
             if let Some(hellos) = membership.ignore(message.from, clock.now()) {
                 for hello in hellos {
                     outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
@@ -101,7 +101,8 @@ pub(crate) fn receive(
     let id = hello.server.raft_id;
     let leader = replica.log.consensus.leader();
     let has_leader = leader != NO_LEADER;
-    // The message is direct if it comes from the server that it describes.
+    // `hello` may come directly from the server that it describes, or another server may have
+    // passed it on.
     let is_direct = from == id;
     let now = replica.clock.now();
     if id == own_hello.server.raft_id {
@@ -169,8 +170,9 @@ pub(crate) fn receive(
         return Ok(());
     }
     replica.membership.accept(hello.clone(), now);
-    // Only the leader can add or update a member, so a follower forwards the other server's `Hello`
-    // to the leader.
+    // `hello` describes a server that may have to be added to the cluster, or whose record may be
+    // outdated. Only the leader can change the members, so a follower passes `hello` on to the
+    // leader.
     if !is_recorded_member && replica.log.follows() && id != leader {
         replica
             .outbox
@@ -231,11 +233,12 @@ pub(crate) fn refused(
     Ok(())
 }
 
-/// Resolves the cases in which a known Raft id is being used from a second address. If the server
-/// has simply moved there, the new address is accepted. If a second server runs on a copy of the
-/// data directory, it is refused.
+/// Resolves the cases in which a known Raft id is being used from a second address. If the first
+/// address has gone silent, the server has moved, and the new address is accepted. If both stay
+/// active, the second server runs on a copy of the data directory, and is refused.
 ///
-/// Also resends all recent `Refuse` messages, in case they were lost.
+/// Also sends each recently refused server its `Refuse` message again, in case the message was
+/// lost.
 fn resolve_duplicate_processes(
     replica: &mut ReplicaState,
     now: Duration,
@@ -264,12 +267,13 @@ fn resolve_duplicate_processes(
     }
 }
 
-/// Does the periodic membership work: sends this server's `Hello` message to other servers, and
-/// changes the Raft members if that is due.
+/// Does the periodic membership work: introduces this server to the other servers, and changes the
+/// Raft members if that is due.
 ///
 /// # Errors
-/// Fails if this server must drop its data and join another cluster, or if the `raft` crate refuses
-/// to start a cluster.
+/// Fails if this server has started a new cluster, or was about to, and has found an existing one
+/// that it should join instead. It must then stop and drop its data. Also fails if the `raft` crate
+/// refuses to start a cluster.
 pub(crate) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
     let view = replica.log.view().clone();

@@ -27,9 +27,9 @@ use crate::disk_health::DiskHealth;
 use crate::known_servers::GONE_AFTER;
 use crate::leader::Leader;
 
-/// The interval between the health checks that can mark a member as unhealthy. A single late
-/// message makes a member look unhealthy for a moment. With checks this far apart, such a moment is
-/// unlikely to be noticed.
+/// How often the leader checks whether a member has become unhealthy. A single late message makes a
+/// member look unhealthy for a moment, and recording that could delay the member's promotion to
+/// voter. Checking only this often lets most such moments pass.
 const HEALTH_EVERY: Duration = Duration::from_secs(1);
 /// A server that is silent for this time is removed, if another one has replaced it.
 const REMOVE_AFTER: Duration = Duration::from_secs(60);
@@ -256,10 +256,10 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         return;
     }
 
-    // The command proposed below upgrades the cluster's data format. Let the leader accept writes
-    // in the new format without waiting for that command to be applied. This is safe, because those
-    // writes come after the command in the log. Skip this step if the server has only just been
-    // elected and does not accept writes yet.
+    // The command proposed below upgrades the cluster's data format. The leader may use the new
+    // format for further writes at once, because they come after that command in the log. So record
+    // the new format now, without waiting for the command to be applied. A newly elected server
+    // that does not accept writes yet has no need for that.
     if accepts_writes {
         replica.leadership.tasks.state.level = common;
     }
@@ -301,8 +301,9 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
         }
     }
     let settings = &replica.config.acl.settings;
-    // Create any missing built-in ACL objects, and remove expired tokens. The built-in objects are
-    // proposed only once, so wait until the log can be written.
+    // Create any missing built-in ACL objects, and remove expired tokens. A leader makes only one
+    // attempt to create the built-in objects after its election. So wait until the log can be
+    // written, or that attempt would be wasted.
     let can_write = replica.log.consensus.accepts_entries() && !replica.disk_space().is_blocked();
     if settings.is_enabled && level(replica) >= LEVEL_ACL && can_write {
         let Leader { state, writes, .. } = &mut replica.leadership.tasks;

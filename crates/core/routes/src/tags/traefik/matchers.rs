@@ -302,9 +302,11 @@ impl Translator<'_> {
 
     /// Compiles a regular expression from a Traefik rule.
     ///
-    /// An error is reported as `Untestable` and not as `Invalid`, because Traefik might accept the
-    /// same expression. Traefik's syntax for regular expressions differs slightly from Tribune's,
-    /// and Tribune also limits their number and size.
+    /// An expression that fails here may still be valid in Traefik, whose syntax differs slightly
+    /// from Tribune's. Tribune also limits the number and size of expressions. So the error is
+    /// `Untestable`, which means that Tribune cannot evaluate the matcher. Unlike `Invalid`, that
+    /// usually keeps the route and makes it answer 503, so that its requests do not reach a less
+    /// protected route.
     fn pattern(&self, regex: &str) -> Result<Pattern, Failure> {
         self.reader
             .pattern(&self.option, regex)

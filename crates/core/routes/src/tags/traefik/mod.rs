@@ -74,9 +74,10 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
 
     let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
     let is_tcp_or_udp_only = http.is_empty() && has_tcp_or_udp;
-    // Tags for Traefik 1 define frontends instead of routers, and are not supported. An instance
-    // with those tags gets at most a route that answers 503. It does not get the default router
-    // that other instances without routers get.
+    // Tags for Traefik 1 define frontends instead of routers, and are not supported. They may
+    // include access restrictions, which serving the instance would bypass. So do not give the
+    // instance a default router. If its frontend rule names hosts or paths, add a route that
+    // answers 503 for them.
     let has_frontend = options.has("frontend") || options.has("frontends");
     let is_version1 = http.routers.is_empty() && has_frontend;
     if is_version1 {
@@ -87,9 +88,9 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
         // The tags define no HTTP router, so the instance gets an implicit one without options.
         let name = &instance.default_name;
         let mut no_tags = Options::of_tags(reader, &[]);
-        // The default router has no options, so there is nothing to take from `no_tags`.
-        // `take_below` is called only because its result remembers the prefix `http.routers.NAME`,
-        // which warnings about this router will quote.
+        // Build an empty set of options for the implicit router. `take_below` is called on the
+        // empty `no_tags` only to label the set with the prefix `http.routers.NAME`, which warnings
+        // about this router will quote.
         let router = no_tags.take_below(&format!("http.routers.{name}"));
         http.routers.insert(name.clone(), router);
     }
@@ -112,8 +113,11 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
 }
 
 /// Reports the tags that Tribune does not know, which are those left in `options` after all known
-/// tags have been read. Most only cause a warning, but a misspelled `middlewares` tag makes the
-/// routers that it may refer to answer 503.
+/// tags have been read. Most only cause a warning.
+///
+/// A misspelled tag that ends in `middlewares` may have been meant to add authentication. So the
+/// router that it names answers 503 instead of running unprotected. If the tag names no existing
+/// router, all routers of the instance do so.
 fn handle_unknown_tags(
     reader: &Reader<'_>,
     options: &mut Options<'_>,

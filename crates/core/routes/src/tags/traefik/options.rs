@@ -130,8 +130,12 @@ impl<'a> Options<'a> {
         by_lowercase_name.into_values().collect()
     }
 
-    /// Removes the tags whose key ends in the word `last`, such as `https.routers.NAME.rule` for
-    /// `rule`. For each tag, returns the word before `last` and an "unknown option" problem.
+    /// Removes the tags whose key ends in the word `last`, and reports each as an unknown option.
+    /// Call this after all valid tags have been read, to find misspelled ones such as
+    /// `https.routers.web.rule`.
+    ///
+    /// Each problem is returned with the word before `last`, here `web`, which is probably the name
+    /// of the router that the tag was meant for.
     pub fn take_unknown(&mut self, last: &str) -> Vec<(String, Problem)> {
         let mut found = Vec::new();
         for entry in std::mem::take(&mut self.entries) {
@@ -200,8 +204,9 @@ impl<'a> Options<'a> {
     pub fn invalid(&self, key: &str, reason: &str) -> Problem {
         let option = self.name(key);
         match self.entries.iter().find(|entry| resembles(entry.key, key)) {
-            // Suggest a typo only if no tag has exactly the key `key`. Otherwise, the similar tag
-            // that was found could be the correctly spelled tag itself.
+            // `typo` is a tag whose name resembles that of the option `key`. Suggest it as a typo
+            // only if no tag has exactly the option's name. Otherwise `typo` could be the correctly
+            // spelled tag itself.
             Some(typo) if !self.has(key) => reader::invalid(
                 &option,
                 format!("{reason}; is {:?} a typo?", self.name(typo.key)),

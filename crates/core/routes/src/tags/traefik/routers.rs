@@ -25,7 +25,8 @@ pub(super) struct Router {
     pub route: DeclaredRoute,
     /// Set if Tribune cannot tell at all which requests the router is meant for. That happens when
     /// the router's rule has a matcher that Tribune cannot evaluate, and no other matcher narrows
-    /// the requests down. The function `routes` must then choose which requests this router gets.
+    /// the requests down. The function `routes` then assumes that it is meant for the same requests
+    /// as the instance's other routers.
     unevaluable_rule: Option<Problem>,
 }
 
@@ -35,10 +36,10 @@ pub(super) struct Router {
 /// Warns and returns `None` if it is unclear which requests the router is for, for example because
 /// its rule is invalid.
 ///
-/// A valid rule can be unclear too, if it uses only matchers that Tribune does not support. If a
-/// router with such a rule has middlewares, they may be meant to restrict access, so the router is
-/// still returned. The function `routes` then makes it answer 503 for the requests that the
-/// instance's other routers match.
+/// There is one exception: a router with middlewares whose rule is valid, but uses only matchers
+/// that Tribune does not support. Its middlewares may restrict access, and if the router were
+/// dropped, requests could bypass them through the instance's other routers. So it is returned, and
+/// answers 503.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
@@ -62,15 +63,14 @@ pub(super) fn read(
 
 /// Converts the Traefik routers of one service instance to routes.
 ///
-/// A router's rule may consist only of matchers that Tribune cannot evaluate. The router may be
-/// meant to restrict access, so its requests must get a 503 rather than reach the instance through
-/// another router. But Tribune cannot tell which requests those are, and matching every request
-/// would block other services too. So the router's route matches the requests that the instance's
-/// other routers match, and answers 503 wherever it outranks them.
+/// A router may be meant to restrict access, but have a rule that Tribune cannot evaluate. If it
+/// were dropped, its requests could reach the instance unchecked through another router. Tribune
+/// cannot tell which requests those are. So the router's route matches all requests that the
+/// instance's other routers match, and answers 503 wherever it outranks them.
 ///
-/// Copying the other routers' conditions takes memory. So for each transport (such as HTTPS or
-/// TCP), this is done only for the unusable router with the highest priority. The remaining
-/// unusable routers are dropped with a warning.
+/// If there are several such routers for one transport (such as HTTPS or TCP), they would all match
+/// the same requests. So only the one with the highest priority is kept, and the others are dropped
+/// with a warning.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
     let mut unevaluable: Vec<_> = routers
         .extract_if(.., |router| router.unevaluable_rule.is_some())
@@ -87,12 +87,12 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
             continue;
         }
 
-        // Tribune cannot evaluate the rule of `route`. To save memory, only one such route is kept
-        // for each transport, such as HTTPS or TCP, and `route` is dropped here. The kept route
-        // answers 503 for the requests that the instance's other routes match, so that none
-        // bypasses an access restriction. It must do that on the listeners of `route` too. So if
-        // the two routes have different listeners, clear the list in `kept`: an empty list means
-        // all listeners.
+        // Tribune cannot evaluate the rule of `route`, whose middlewares may restrict access. One
+        // such route is kept for each transport, such as HTTPS or TCP. It answers 503, so that
+        // requests cannot avoid those middlewares by using the instance's other routes.
+        //
+        // `route` is dropped here, so the kept route must cover its listeners too. If the two have
+        // different listeners, clear the list in `kept`: an empty list means all listeners.
         if let Some(kept) = restricted.get_mut(&route.transport)
             && kept.listeners != route.listeners
         {
@@ -147,8 +147,9 @@ fn read_matching(
         },
     };
 
-    // A router with an invalid option still gets a route, but the route answers 503. To that end,
-    // the error is added to `parts`, the steps that each request passes through.
+    // A router with an invalid option still gets a route, which answers 503. Otherwise its requests
+    // could fall through to a less protected route. To arrange that, `value_or_close` adds a
+    // `Part::Closed` to `parts`, the steps that each request passes through.
     //
     // If the rule or the list of entry points is invalid, it is unknown which requests should get
     // the 503. This function then returns an error, and no route is created.
@@ -169,13 +170,14 @@ fn read_matching(
     // The rule contains a matcher that Tribune cannot evaluate, so `condition` may match too many
     // requests. Such a route must not forward any of them.
     if let Some(problem) = translator.untested {
-        // Tribune cannot evaluate some matchers in this router's rule. If the remaining `condition`
-        // is `ALWAYS`, the router would capture the requests of every service, so drop the router.
+        // Tribune cannot evaluate some matchers in this router's rule, so the router will answer
+        // 503 instead of forwarding. If the remaining `condition` is `ALWAYS`, that would block the
+        // requests of every service, so drop the router.
         //
         // A router with middlewares must be kept, though. The middlewares may restrict access, and
         // requests could otherwise bypass them through another router of the same instance. The
         // function `routes` later replaces `ALWAYS` with the conditions of the instance's other
-        // routers, so that only this instance's requests get a 503.
+        // routers, so that only this instance's requests are blocked.
         if condition == Condition::ALWAYS {
             if !options.has("middlewares") {
                 return Err(problem);
