@@ -51,8 +51,8 @@ pub const LEVEL_HISTORY: Level = Level(8);
 /// - While new KV values are being rolled out to the nodes in steps, other bulk writes and undos
 ///   under the same prefix are refused. The rollout would otherwise overwrite them.
 /// - Lock delays are stored in the replicated state.
-/// - If the leader's clock is set far back, the time in the replicated state follows it. Otherwise,
-///   a clock that was once far ahead would leave that time frozen.
+/// - The state's current time, which comes from the timestamps of log entries, may jump backwards.
+///   In older formats it can only advance, so one timestamp far in the future freezes it.
 pub const LEVEL_SAFETY: Level = Level(9);
 
 /// The version of the log format that adds prepared queries, and the replication of tokens and
@@ -116,9 +116,10 @@ pub const LEVEL_EXPIRY: Level = Level(18);
 /// Servers compare a hash of those events, and would otherwise conclude that their states differ.
 pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 
-/// An operator can settle a conflict by making the primary datacenter adopt a secondary's entry.
-/// From this version of the log format on, the primary records the intentions that this removes as
-/// its own deletions, and so reports them to the other secondaries.
+/// If a configuration entry differs between the primary datacenter and a secondary, an operator can
+/// make the primary take over the secondary's version. That deletes the intentions which only the
+/// primary's version had. From this version of the log format on, the primary reports those
+/// deletions to the other secondaries, so that they delete the intentions too.
 pub const LEVEL_ADOPTED_DELETIONS: Level = Level(20);
 
 /// The newest version of the log format that this build of Tribune supports.

@@ -72,9 +72,13 @@ impl OtherFields {
     }
 }
 
-/// The field name under which a row serialises its `OtherFields`. It must be the row's last field:
-/// when a filter expression reaches this name, it assumes that no regular field has matched, and
-/// looks for the selected field in the JSON that `OtherFields` holds.
+/// A catalog row keeps the registration fields that the server does not use itself as one JSON
+/// string, of type `OtherFields`. This is the field name under which the row serialises that
+/// string.
+///
+/// It must be the row's last field. A `?filter=` expression finds a field by visiting the row's
+/// fields in order. When it gets to this name, it concludes that no regular field has matched, and
+/// searches the JSON instead.
 pub(crate) const OTHER_FIELDS: &str = "*";
 
 /// An immutable map from strings to strings, stored as a slice sorted by key. Clones share the

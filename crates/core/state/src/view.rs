@@ -64,7 +64,9 @@ impl View {
         // a client with a blocking query could miss the change.
         let index_min = self.tables.index_min();
         let index = index.max(index_min);
-        // A few catalog queries report a lower index if the client does not block, as in Consul.
+        // For the list of services and for checks by state, Consul reports an index that ignores
+        // changes to nodes, and so can be lower than `index`. Report that index to clients that do
+        // not block.
         let index_without_wait = match query {
             Query::Catalog(query) => {
                 catalog::index_without_wait(&self.tables.catalog, query, index).max(index_min)
@@ -259,7 +261,8 @@ impl View {
     /// exists only for catalog queries; all others return `None`.
     ///
     /// In the result, the field `answer` is the index that the query would report to the client.
-    /// The field `change` is the index of the last change that should wake the query.
+    /// For some queries, that index also rises when unrelated rows change. So a second field,
+    /// `change`, has the index of the last change that should wake the query.
     pub fn indexes(&self, query: &Query) -> Option<ReadIndexes> {
         let Query::Catalog(query) = query else {
             return None;
@@ -302,19 +305,18 @@ impl View {
 
     /// Decides whether a backup includes a row.
     ///
-    /// Old versions of Tribune cannot restore a backup that contains CA roots. So the roots are
-    /// included only if the cluster uses a feature that those versions lack, which proves that its
-    /// servers are newer. Either of two features is enough: ACLs, or a log format that supports the
-    /// service mesh.
+    /// Old versions of Tribune cannot restore a backup that contains CA roots. A cluster that may
+    /// still run such a version must be able to restore its own backups, so it leaves the roots
+    /// out. The cluster is known to be newer once it has initialised ACLs, or has upgraded to the
+    /// log format `LEVEL_MESH`.
     fn is_in_backup(&self, row: &backup::Row) -> bool {
         match row {
             backup::Row::CaRoot(_) => {
                 self.acl().is_initialized() || self.system().level >= crate::level::LEVEL_MESH
             }
-            // A `Lineage` row records which replicated writes this datacenter has seen for one kind
-            // of data. The row for ACL data (`RowFamily::Access`) is saved and restored as a part
-            // of the ACLs. A cluster that has never initialised ACLs has none to back up, so it
-            // leaves that row out too.
+            // A `Lineage` row holds the replication bookkeeping for one kind of data. The rows for
+            // `RowFamily::Access` describe the ACL objects. If the cluster has never initialised
+            // ACLs, the backup contains no ACL objects, so leave out their bookkeeping too.
             backup::Row::Lineage(row) => {
                 self.acl().is_initialized() || row.family() != RowFamily::Access
             }

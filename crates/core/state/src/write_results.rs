@@ -22,8 +22,9 @@ use crate::table::{HotSet, HotTable};
 /// The memory limit for all stored results together. Above it, the oldest results are dropped.
 pub const RESULTS_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum number of processes whose writes are tracked. Every start of a server or client
-/// agent adds one. Above the limit, the processes that have been idle longest are forgotten.
+/// To recognise a write that is sent twice, the servers keep a record for each agent process that
+/// has sent a write. This is the maximum number of those records. Above the limit, the processes
+/// that have been idle longest are forgotten.
 pub const PROCESSES_MAX: usize = 16_384;
 
 /// To detect duplicate writes, the servers keep a record for each agent process that has sent a
@@ -62,11 +63,12 @@ pub(crate) struct Process {
     /// number up to and including this one is treated as a duplicate, and is not applied.
     ///
     /// Normally the agent reports this number itself, as a promise not to send those writes again.
-    /// The servers also raise it when the list of higher duplicate numbers in `dropped` grows too
-    /// long. A much delayed write may then be refused although it was never applied, which is safer
-    /// than applying a write twice.
+    /// Until then, the servers remember each applied write with a higher number. If that takes too
+    /// much memory, they raise this number themselves. A much delayed write may then be refused
+    /// although it was never applied, which is safer than applying a write twice.
     answered: u64,
-    /// The log position of the last write from the agent process that this struct describes.
+    /// The log position of the last write that this agent process has sent. When the servers track
+    /// too many processes, they use it to forget those that have been idle longest.
     last_write: LogIndex,
     /// The sequence numbers of writes that were applied, but whose results were discarded to save
     /// memory. Each pair is an inclusive range.
@@ -199,8 +201,12 @@ impl WriteResults {
 
 impl Process {
     /// Returns true if a write with this sequence number is a duplicate, and so must not be
-    /// applied. This check is for writes whose results are not stored any more. A result is
-    /// discarded when the sender promises not to retry the write, or earlier if memory runs short.
+    /// applied.
+    ///
+    /// The servers normally recognise a duplicate by the result that they have stored for the first
+    /// attempt. This function covers the writes whose results have been discarded. Either the
+    /// sender has promised not to retry them (`answered`), or their numbers were noted when memory
+    /// ran short (`dropped`).
     fn contains(&self, sequence: u64) -> bool {
         let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&sequence);
         sequence <= self.answered || self.dropped.iter().any(in_range)

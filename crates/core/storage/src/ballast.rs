@@ -12,8 +12,9 @@ use crate::disk::{Disk, DiskError, remove_if_there};
 /// operator can still remove data. The size is also modest enough for a small machine.
 pub const BALLAST_BYTES: u64 = 4 << 20;
 
-/// The ballast (a file that reserves space for when the disk is full) is created only if at least
-/// this much disk space remains free afterwards.
+/// The ballast is a file that reserves disk space. The log deletes it when the disk is full, to
+/// make room for commands that remove data. The file is created only if at least this much space
+/// remains free afterwards. Otherwise, creating it would fill the disk again at once.
 pub const HEADROOM_BYTES: u64 = 4 << 20;
 
 /// The name of the file that reserves disk space, so that the log can free that space when the disk
@@ -84,9 +85,11 @@ impl Ballast {
         self.state == BallastState::Released
     }
 
-    /// Frees the reserved disk space by deleting the file, and returns false if no space was
-    /// reserved. In both cases `is_space_low` returns true afterwards, unless the reservation is
-    /// disabled.
+    /// Deletes the file that reserves disk space for emergencies. Call this when the disk is full.
+    /// Returns false if no space was reserved.
+    ///
+    /// Without the reserve, the disk counts as nearly full, so `is_space_low` returns true until
+    /// the file has been created again. If reserving space is disabled, this function does nothing.
     ///
     /// # Errors
     /// If the disk fails. `is_space_low` returns true in that case too.

@@ -70,7 +70,9 @@ pub(crate) struct FrameLocation {
 /// The fields of a frame's header, without lengths and checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct FrameMeta {
-    /// A combination of `FLAG_CLOSING` and `FLAG_RESET`.
+    /// Bit flags. `FLAG_CLOSING` marks an empty record that only proves the previous record to be
+    /// durable. `FLAG_RESET` marks a record that discards all earlier log entries in favour of a
+    /// snapshot.
     pub flags: u8,
     /// The number of the frame; consecutive since the log was created.
     pub number: u64,

@@ -243,8 +243,9 @@ impl<D: Disk> LogWriter<D> {
     /// Appends an empty record to the log. Call this at shutdown, after all other threads have
     /// stopped writing to the log's directory.
     ///
-    /// A record is written only after the previous one has been synced. The empty record therefore
-    /// tells the next start that the last batch of entries was completely written.
+    /// A record is written only after the previous one has been synced, so the empty record proves
+    /// that the last batch of entries was complete. If the next start finds that batch damaged, it
+    /// reports an error, instead of discarding the batch as an interrupted write.
     ///
     /// # Errors
     /// If the record cannot be written. No data is lost then.

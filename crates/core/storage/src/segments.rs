@@ -117,9 +117,10 @@ impl Segments {
         // same number instead of adding one after it. Crash recovery would take an empty segment
         // for the end of the log.
         let replaces_active = self.active.is_empty();
-        // `self.prepared` is the next log file, if one was created in advance. Use it only if the
-        // new record fits into it, and if the log is moving on to the next file number
-        // (`replaces_active` is false). Otherwise `create_next` creates a suitable file.
+        // `self.prepared` is an empty log file that was created in advance, with the next file
+        // number. Use it if the new record fits into it. It cannot be used to replace the current
+        // file (`replaces_active`), because the replacement must keep the current number. Without a
+        // usable file, `create_next` creates one.
         let prepared = if replaces_active {
             None
         } else {

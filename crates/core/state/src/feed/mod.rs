@@ -225,11 +225,13 @@ impl Batch {
     /// subscriber has already received. `reader` is the subscriber's position in the stream of
     /// changes.
     pub fn rewinds(&self, reader: Position) -> bool {
-        // A subscriber normally ignores a snapshot that is older than the data it has. It must
-        // accept an older snapshot if the servers may have lost writes. Assume a loss if the server
-        // did not recognise the subscriber's position. If the snapshot was sent for any other
-        // reason, such as a slow subscriber, assume a loss only if `epoch` has changed. Writes can
-        // be lost only in an election, a restore or a recovery, and each of those changes `epoch`.
+        // A subscriber normally ignores a snapshot that is older than the data it has. There are
+        // two exceptions.
+        //
+        // If the server did not recognise the subscriber's position, the subscriber's data may be
+        // from another cluster, so the indexes cannot be compared. If `epoch` has changed, there
+        // has been an election, a restore or a recovery, which may have lost writes that the
+        // subscriber has seen.
         match self.snapshot {
             Some((ResetCause::UnknownPosition, _)) => true,
             Some(_) => self.end.epoch != reader.epoch,
@@ -255,9 +257,10 @@ impl Batch {
     /// `from` is the position in the stream of changes for which the batch was fetched. `reader` is
     /// the position that the second subscriber has reached.
     pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
-        // If this batch was fetched for exactly the position that `reader` has reached, it is what
-        // the server would send to that subscriber too. The exception is a batch that ends where it
-        // began: it would fit again after each delivery, and be sent over and over.
+        // The batch `self` was fetched for a subscriber at the position `from`. If a second
+        // subscriber is at the same position (`reader`), it can use the batch too. But the batch
+        // must move that subscriber forward. Otherwise the subscriber would stay at `from`, and
+        // would be sent the same batch over and over.
         if from == reader && from != self.end {
             return BatchReuse::Next;
         }
@@ -266,9 +269,10 @@ impl Batch {
         // this index.
         let received_through = reader.whole_index();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
-        // If this batch ends at an index that the subscriber at `reader` has already reached, it
-        // holds nothing new for that subscriber. Both must belong to the same cluster, because
-        // indexes of different clusters cannot be compared.
+        // If this batch of row changes ends at an index that the subscriber has already reached, it
+        // holds nothing new. But a cluster can be replaced by a new one, whose indexes are
+        // unrelated. So also check that the batch and the subscriber's position (`reader`) come
+        // from the same cluster.
         if self.end.index <= received_through && cluster(self.end) == cluster(reader) {
             return BatchReuse::Known;
         }
@@ -293,7 +297,7 @@ impl Batch {
 /// another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchReuse {
-    /// The subscriber has already received all of these changes.
+    /// The subscriber has already received every change in the batch, and can ignore the batch.
     Known,
     /// The batch directly follows the last change that the subscriber has received, so the
     /// subscriber can apply it.

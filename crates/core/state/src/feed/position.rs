@@ -64,7 +64,9 @@ impl Position {
         (change.index, change.place) <= (self.index, last_received_place)
     }
 
-    /// Returns the last index for which the reader has received all changes.
+    /// Returns the highest index whose row changes a subscriber at this position has received
+    /// completely. One write can change many rows at the same index, and those changes may arrive
+    /// in several replies. If some are still missing, the result is the previous index.
     pub fn whole_index(&self) -> Index {
         let is_partly_received = self.place.is_some();
         if is_partly_received {
@@ -89,10 +91,11 @@ pub struct Scope {
 /// The form in which a `Position`, a subscriber's place in the stream of row changes, is sent,
 /// saved and shown.
 ///
-/// Older versions of Tribune must be able to read this form, so it cannot get a new field for
-/// `Position::epoch`. The epoch is instead stored in 16 of the bits that older versions use for the
-/// cluster id. After an election has changed the epoch, an older server therefore takes the
-/// position for one from another cluster. That is harmless: the server just sends all rows again.
+/// A position includes an epoch, which changes with each election, restore or recovery, and lets a
+/// server detect lost writes. Older versions of Tribune must be able to read this form, so the
+/// epoch cannot get a field of its own. It is stored in 16 of the bits that older versions use for
+/// the cluster id. An older server may therefore take a position for one from another cluster. That
+/// is harmless, because the server then just sends all rows again.
 #[derive(Serialize, DeserializePositional)]
 pub struct EncodedPosition {
     pub index: Index,
@@ -102,8 +105,10 @@ pub struct EncodedPosition {
 
 #[derive(Default, Serialize, DeserializePositional)]
 pub struct EncodedScope {
-    /// Packs two 16-bit values: [`Scope::cluster`] in the high half, and [`Position::epoch`] in the
-    /// low half.
+    /// The high 16 bits identify the cluster ([`Scope::cluster`]). The low 16 bits
+    /// ([`Position::epoch`]) change with each election, restore or recovery, so that a server can
+    /// detect lost writes. The two values share a field because older versions of Tribune could not
+    /// decode an additional one.
     pub origin: u32,
     pub permissions: u64,
 }

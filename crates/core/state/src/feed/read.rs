@@ -66,10 +66,13 @@ pub(crate) fn answer(
     let waking_index = Index(position.index.0.saturating_add(1));
 
     // The subscriber may ask for changes after an index that this server has not reached. This
-    // server may simply be lagging, so do not make the subscriber discard its data. Instead, reply
-    // at once with no changes, but with a blocking-query index above the subscriber's. The
-    // subscriber recognises that combination with `Batch::is_reader_ahead`, and can ask the leader
-    // whether the cluster has lost writes.
+    // server may simply be lagging, so do not make the subscriber discard its data. Instead, end
+    // the blocking query at once by reporting `waking_index`, the subscriber's own index plus one,
+    // and leave the subscriber's position unchanged.
+    //
+    // An ordinary batch of changes never reports an index beyond its end. So the subscriber
+    // recognises this case (`Batch::is_reader_ahead`), and can ask the leader whether the cluster
+    // has lost writes.
     let may_be_same_cluster = position
         .scope
         .is_some_and(|old_scope| old_scope.cluster == scope.cluster || cluster_id.is_nil());
@@ -130,14 +133,16 @@ fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<Rese
 /// the current index. But if the last log entry is the empty entry that a new Raft leader writes
 /// first, the index before that entry is returned.
 ///
-/// The log is divided into epochs, and each election begins a new one. A subscriber sends back its
-/// index together with the epoch in which it got that index. If that epoch ends before the index,
-/// the server concludes that writes were lost. A new leader records its epoch only after its empty
-/// entry. So a subscriber at the empty entry would hold the new leader's index with the old
-/// leader's epoch, which could look like a loss of writes.
+/// Each leader's part of the log has an id, called its epoch. A subscriber sends back its index
+/// together with the epoch. If the server's log assigns that index to another epoch, the server
+/// concludes that the subscriber has seen writes that were lost. An empty entry cannot hold the new
+/// leader's epoch, so a later entry records it. A subscriber that stopped at the empty entry would
+/// thus have a new index with the old epoch, which could look like a loss of writes.
 fn settled_index(view: &View) -> Index {
-    // Find out whether the last log entry is the empty entry of a new leader. An empty entry has no
-    // timestamp, so it pauses `age_clock`, which `is_interrupted` reports.
+    // Find out whether the last log entry is the empty entry of a new leader, which subscribers
+    // must not use as their position. `age_clock` measures the cluster's running time from the
+    // timestamps of log entries. An empty entry has no timestamp, so the clock counts as
+    // interrupted until the next command.
     let is_last_empty = view
         .system()
         .age_clock
@@ -170,9 +175,10 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let (first_id_bits, ..) = cluster_id.as_fields();
     let [_, first_hash] = halves(first_id_bits);
     let (_, first_epoch) = cluster_id.as_u64_pair();
-    // Normally, the state records an id for each section of the log between two elections or
-    // restores. That recording begins only when all servers support it. Until then, treat the whole
-    // log as a single section with the id `first_epoch`.
+    // Each election or restore starts a new section of the log, called an epoch. The state records
+    // an id for each epoch, so that a server can tell whether a subscriber has seen writes that
+    // were lost. Recording begins only when all servers support it. Until then, treat the whole log
+    // as one epoch, whose id (`first_epoch`) is taken from the cluster id.
     let implied_epoch = if view.copies().has_begun() {
         None
     } else {
@@ -181,10 +187,13 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     view.copies()
         .epochs_since(since)
         .chain(implied_epoch)
-        // Reduce the 64-bit id of each epoch to the 16 bits that a subscriber's position has room
-        // for. In positions from older versions of Tribune, which know no epochs, those bits hold a
-        // part of the cluster id (`first_hash`). The formula maps the cluster's first epoch to
-        // exactly that value, so such a position is read as one from the first epoch.
+        // An epoch is the part of the log between two elections or restores. Reduce its 64-bit id
+        // to the 16 bits that a subscriber sends back with its index.
+        //
+        // Older versions of Tribune know no epochs, and fill those bits with a part of the cluster
+        // id (`first_hash`). The log that they wrote becomes the first epoch after an upgrade. The
+        // formula maps that epoch to `first_hash`, so that their subscribers can continue without
+        // fetching all rows again.
         .map(move |epoch| first_hash ^ xor_of_words(epoch ^ first_epoch))
 }
 
@@ -232,8 +241,9 @@ impl FeedRead<'_> {
         }
     }
 
-    /// True if no topic has changed after `since`. Unlike `is_known_unchanged`, this works for
-    /// every topic, but may have to run the topic's query.
+    /// True if none of the data that the subscriber follows, such as a service or a key prefix, has
+    /// changed after the index `since`. Unlike `is_known_unchanged`, this works for every kind of
+    /// data, but may have to read all of its rows.
     fn are_topics_unchanged(&self, since: Index) -> bool {
         self.query
             .topics
@@ -409,10 +419,10 @@ impl FeedRead<'_> {
     /// Returns the index that a blocking query for `topic` would report.
     fn index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
-        // A client agent that answers queries from its cache (`is_for_view`) must tell its HTTP
-        // clients whether ACLs have filtered the results. Only running the query reveals that. So
-        // run the query for a caching agent, unless its token may read everything. In all other
-        // cases, prefer `View::indexes`, which finds the index without running the query.
+        // `View::indexes` is a cheap way to find the `X-Consul-Index` of `query` without running
+        // it. But a client agent that answers HTTP requests from its cache (`is_for_view`) must
+        // also tell its clients whether ACLs have hidden any rows. Only running the query reveals
+        // that. So run the query for such an agent, unless its token may read everything.
         match self.view.indexes(&query) {
             Some(indexes) if *self.permissions == Permissions::All || !self.query.is_for_view => {
                 TopicIndex {

@@ -18,9 +18,9 @@ pub struct Seal {
     /// server's statement of which instances a service has, and lets an agent verify a list that it
     /// gets from another agent.
     pub index: Index,
-    /// A time at which the instances of `service` were known to be exactly those hashed in
-    /// `digest`. It is in milliseconds since 1970, and is set by the server that created this
-    /// value.
+    /// The time at which a server last knew this list of service instances to be current, in
+    /// milliseconds since 1970. An agent that answers a query from the list uses this time to work
+    /// out how stale the answer is.
     pub at_ms: u64,
     /// The SHA-256 hash of the encoded list of instances.
     digest: [u8; 32],
@@ -46,8 +46,8 @@ impl Seal {
         })
     }
 
-    /// Returns true if `self` names `service`, and if the hash stored in `self` matches the list of
-    /// service instances in `rows`.
+    /// Returns true if `rows` is exactly the list of instances of `service` that a server has
+    /// hashed into this `Seal`. An agent uses this to verify a list that it got from another agent.
     pub fn covers(&self, service: &ServiceName, rows: &[Row]) -> bool {
         self.service == service.folded() && self.digest == digest(&rows)
     }

@@ -21,9 +21,8 @@ use crate::shared_strings::OTHER_FIELDS;
 /// Returns true if a row passes the compiled filter `program`.
 ///
 /// `row` is a callback that supplies the row for each comparison. Its argument is the number of
-/// segments in the compared field's path: 1 for `value`, and 2 for `value.name`. Only ACL binding
-/// rules use the argument. For them, a missing claim must be absent in `"name" in value`, but must
-/// read as an empty string in `value.name`, so they supply two versions of the row.
+/// segments in the compared field's path: 1 for `value`, and 2 for `value.name`. Most callers
+/// ignore the argument. `Filter::matches_by_depth` explains why ACL binding rules need it.
 pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
     program: &Program,
     row: &impl Fn(usize) -> &'a R,
@@ -94,8 +93,9 @@ impl<'a> ValueTest<'a> {
         ValueTest { steps, ..self }.evaluate(value)
     }
 
-    /// Counts `units` of work against the limit on how much filtering one query may do. If
-    /// the limit is exceeded, the current comparison ends early as false.
+    /// Counts `units` of work against the limit on how much filtering one query may do. If the
+    /// limit is exceeded, the current comparison ends early as false. That result is meaningless,
+    /// so the code that runs the query must check `Budget::is_exceeded` afterwards.
     fn spend(&self, units: usize) -> Result<(), EarlyAnswer> {
         let units = u64::try_from(units).unwrap_or(u64::MAX);
         if self.budget.spend(units) {
@@ -381,8 +381,8 @@ impl ser::SerializeSeq for Container<'_> {
     fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
             // A filter on the elements of a list is true as soon as one element satisfies it, so
-            // stop here with the result `true`. For a negated operator such as `!=`,
-            // `evaluate_nested` has already applied the negation.
+            // stop here with the result `true`. Negated operators are no exception: `!=` is true if
+            // at least one element differs.
             [Step::Each, rest @ ..] if self.test.evaluate_nested(rest, element) => {
                 Err(EarlyAnswer(true))
             }

@@ -26,9 +26,9 @@ pub struct Groups<'a> {
     /// are needed to extract the groups a few at a time, which limits memory use. The list is empty
     /// if there are at most `BATCH_GROUPS` groups, which are extracted all at once.
     openings: Vec<Range<usize>>,
-    /// The captures found so far. Groups are extracted in batches of `BATCH_GROUPS`, and the key is
-    /// the batch's number. Each list holds the whole match followed by the batch's groups, or is
-    /// empty if the expression did not match.
+    /// The captures found so far. To limit memory use, one run of the regular expression extracts
+    /// only a batch of `BATCH_GROUPS` groups, and the key is the batch's number. Each list holds
+    /// the whole match followed by the batch's groups, or is empty if the expression did not match.
     batches: SortedMap<usize, Vec<&'a str>>,
 }
 
@@ -80,17 +80,20 @@ impl<'a> Groups<'a> {
         // `BATCH_GROUPS` groups, and so on. Group 0, the whole match, is read from batch 0.
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let groups_before_batch = batch * BATCH_GROUPS;
-        // A regular expression with many capture groups is run on demand, once for each batch of
-        // groups. Check whether `batch` needs such a run. It does not if the requested batch lies
-        // beyond the last capture group. Nor does it if the expression has so few groups that
-        // `Groups::new` has already extracted them all, in which case `self.openings` is empty.
+        // To limit memory use, a regular expression with many capture groups is run once for each
+        // batch of groups that is requested. Check whether `batch` contains any groups that are
+        // extracted in this way. `self.openings` has one element for each group of such an
+        // expression. It is empty for an expression with few groups, because `Groups::new` has
+        // already extracted those.
         let is_lazy_batch = groups_before_batch < self.openings.len();
         if is_lazy_batch && !self.batches.contains_key(&batch) {
-            // To save memory during the match, `source_for` rewrites the expression so that only
-            // the groups of this batch capture. The rewritten expression can compile to a larger
-            // program, because an alternation (`a|b`) without captures is compiled differently. The
-            // original has already passed the size limit, so allow a generous margin here rather
-            // than reject it.
+            // The memory that a match needs grows with the number of capture groups. So
+            // `source_for` rewrites the regular expression to capture only a few groups, including
+            // the requested one.
+            //
+            // The rewritten expression can compile to a larger program, because an alternation
+            // (`a|b`) without captures is compiled differently. The original has already passed the
+            // size limit, so allow a generous margin here.
             let regex = compile(&self.source_for(batch), 3 * FILTER_REGEX_BYTES_MAX);
             let regex = regex.map_err(|error| to_filter_error(&self.source, &error))?;
             self.batches.insert(batch, captures(&regex, self.text));

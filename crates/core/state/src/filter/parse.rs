@@ -67,8 +67,9 @@ pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
 /// A backtracking parser with one method for each rule of the grammar. A method that returns `None`
 /// may have consumed input, so its caller rewinds the scanner before it tries an alternative.
 ///
-/// Rewinding does not remove the errors that were reported with `Scanner::record_error`. So an
-/// error in an abandoned alternative still causes the filter to be rejected.
+/// A rule that merely does not match just returns `None`. A definite mistake, such as an
+/// unterminated string, is also reported with `Scanner::record_error`. Rewinding does not remove
+/// that error, so the filter is rejected even if another alternative matches.
 struct Parser<'a> {
     scanner: Scanner<'a>,
     /// How deeply the current position is nested in parentheses and negations.

@@ -15,8 +15,8 @@ use super::error::FILTER_STEPS_MAX;
 use super::{FILTER_DEPTH_MAX, FILTER_REGEX_BYTES_MAX, FilterError};
 
 /// The maximum number of character classes in one regular expression. Parsing a class such as `\pL`
-/// takes kilobytes of memory, and the regex crate checks its size limit only after parsing. A
-/// longer sequence of classes would exceed that limit anyway.
+/// takes kilobytes of memory, and the regex crate checks the size of an expression only after
+/// parsing it. So the classes are counted beforehand.
 const CLASSES_MAX: usize = 8192;
 
 /// The number of steps that one read may still spend on filtering.

@@ -48,7 +48,8 @@ impl From<OldStamp> for Stamp {
 }
 
 /// Converts a log entry from format 1 to the current format. The same input must always give the
-/// same bytes, because they enter the hash that servers compare.
+/// same bytes, because servers compare a hash of their log entries to check that their states
+/// agree.
 ///
 /// # Errors
 /// Fails if the bytes are not exactly one entry of format 1.

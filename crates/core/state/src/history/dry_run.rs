@@ -23,13 +23,16 @@ pub enum DryRunRequest {
         index: Option<Index>,
         cas: Option<Index>,
     },
-    /// Checks whether a bulk write of keys under `prefix` would be allowed. The keys and values to
-    /// write are left out, because they may be too large for a query.
+    /// Asks whether a bulk write of keys under `prefix` would be refused because it conflicts with
+    /// another write. With `cas`, a change under `prefix` after that index counts as a conflict.
+    /// The request does not carry the keys and values to write, because they may be too large for a
+    /// query.
     Push { prefix: Key, cas: Option<Index> },
 }
 
 impl DryRunRequest {
-    /// The keys that the caller must be allowed to write.
+    /// Returns the key or prefix that the simulated operation would write. A dry run changes
+    /// nothing, but still requires ACL permission to write those keys.
     pub(crate) fn target(&self) -> KeyOrPrefix {
         match self {
             DryRunRequest::Undo { target, .. } => target.clone(),
@@ -48,9 +51,9 @@ impl DryRunRequest {
         current_index: Index,
     ) -> Result<Vec<KeyDiff>, Refusal> {
         // A dry run tells the client whether an undo or a bulk write of keys would be refused, for
-        // example because another bulk write to the same keys is in progress. Those conflict checks
-        // exist only from the log format `LEVEL_SAFETY` on. So refuse the dry run until the cluster
-        // has upgraded to that format.
+        // example because another bulk write to the same keys is in progress. The real write makes
+        // those checks only from the log format `LEVEL_SAFETY` on. Before that, a dry run could not
+        // predict the write's outcome, so refuse the dry run.
         if !tables.has_safety_rules() {
             return Err(Refusal::Level {
                 have: tables.system.level.0,

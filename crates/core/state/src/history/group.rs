@@ -25,11 +25,11 @@ const KEY_BYTES: u64 = 96;
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub rule: Rule,
-    /// The estimated size of the key histories in `changed` and `created`. It is checked against
-    /// the size limit `rule.limits.bytes`.
+    /// The estimated size of all recorded KV changes that this struct holds. When it exceeds the
+    /// limit for the key prefix (`rule.limits.bytes`), the oldest changes are dropped.
     pub bytes: u64,
-    /// The past changes of each key, as one list per key. Keys that were written only once are
-    /// usually in `created` instead.
+    /// The past changes of KV keys, as one list per key. If a key's row stores the key's whole
+    /// history, the key has no list here, and the row is in the next field, `created`.
     changed: OldestFirst<ChangeList>,
     /// The rows of keys that were written only once. They need no list of changes, because each row
     /// stores the time and the author of its own creation.
@@ -109,22 +109,22 @@ impl Group {
         self.created.order_by_index();
     }
 
-    /// Returns the time, the index and the key of the oldest recorded change among the KV keys in
-    /// this group.
+    /// Returns the time, the index and the key of the oldest KV change that is recorded in `self`.
+    /// When the history grows too large, callers compare these tuples to decide which change to
+    /// drop first.
     ///
-    /// Callers compare these tuples to decide which change to drop first. Once all servers support
-    /// it, changes are ordered by index alone, so that a wrong clock has no effect. The time in the
-    /// tuple is then always 0.
+    /// After `order_by_index` has been called, the time is always 0. The index alone then decides,
+    /// so that a wrong clock has no effect.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
         changed.into_iter().chain(created).min()
     }
 
-    /// Returns a key's row if the oldest change in this group is stored in that row, and `None` if
-    /// it is stored in a list of changes. To save memory, a key that was written only once keeps
-    /// the record of that write in its own row. A caller that drops the oldest change must handle
-    /// the two forms differently.
+    /// To save memory, a key that was written only once stores the record of that write in its own
+    /// row, instead of in a list of changes. If the oldest change in `self` is stored in this way,
+    /// returns the row, which the caller needs in order to drop the change. Otherwise returns
+    /// `None`.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
         if Some(age) == self.oldest() {
@@ -138,10 +138,10 @@ impl Group {
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
         self.bytes += new.bytes();
         match old {
-            // `self.changed` holds each key's list of changes, sorted by the age of the list's
-            // oldest change, so that the history can drop the oldest first. `old` must leave that
-            // set and the byte count. If `new` has the same age, the insertion below replaces `old`
-            // in the set, and only the byte count needs correcting.
+            // `new` replaces `old` as a key's list of changes. So `old` must be taken out of the
+            // set `self.changed`, and its size out of the total `self.bytes`. The set identifies a
+            // list by its oldest change. If that change is the same in both lists, inserting `new`
+            // below overwrites `old`, and only the total needs correcting here.
             Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}
@@ -185,8 +185,9 @@ fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
     KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
 }
 
-/// Returns the estimated size of the history of a key that was written only once. The size counts
-/// towards the byte limit of the KV history.
+/// A key that was written only once has no list of changes, because its row stores the time and
+/// author of that write. Returns the estimated size of that history, which counts towards the byte
+/// limit as if it were a list.
 fn creation_bytes(row: &KvRow) -> u64 {
     history_bytes(row.key(), first_change(row).as_slice())
 }
@@ -200,9 +201,9 @@ pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
     }
 }
 
-/// Builds the change that created a key, from the time and author stored in the key's row. Only a
-/// key that has not been written since its creation can have that information in its row. Returns
-/// `None` for a row without it.
+/// Builds the history record for the write that created a key, from the time and author stored in
+/// the key's row. Returns `None` if the row does not store them. They are kept in the row only for
+/// a key that was written just once, to save allocating a list of changes.
 pub(super) fn first_change(row: &KvRow) -> Option<Change> {
     row.creation.0.get().map(|creation| Change {
         index: row.modify_index,

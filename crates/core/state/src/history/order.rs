@@ -12,8 +12,9 @@ use std::sync::Arc;
 use crate::ids::Index;
 use crate::table::{Order, RowSet, section};
 
-/// The value by which KV keys are sorted when old changes must be dropped: the date and index of a
-/// key's oldest recorded change, then the key's name. A smaller value is older.
+/// The KV history has size limits, and drops its oldest changes when it exceeds them. It finds
+/// those changes by sorting the keys by this value: the date and index of a key's oldest recorded
+/// change, then the key's name. A smaller value is older.
 pub(super) type Age<'a> = (u64, Index, &'a [u8]);
 
 /// Lets the recorded changes of a KV key be sorted by `Age`. It is implemented by `ChangeList`, and
@@ -50,7 +51,10 @@ impl<T: HasAge> OldestFirst<T> {
 
     /// Each element of this set holds the recorded changes of one KV key. Returns the element that
     /// contains the oldest change of all, together with the time, the index and the key name of
-    /// that change. If the set is sorted by index, the time is reported as 0.
+    /// that change.
+    ///
+    /// After `order_by_index` has been called, the time is reported as 0. A caller that compares
+    /// the results of several sets then also orders them by index.
     pub fn first(&self) -> Option<(Age<'_>, &Arc<T>)> {
         match self {
             OldestFirst::ByDate(rows) => rows.first().map(|row| (row.age(), row)),

@@ -122,8 +122,9 @@ fn changed_after<'a>(
             target: target.key.clone(),
         });
     }
-    // A restore discards the changes that were made after the backup was taken. So fail if `index`
-    // lies between a backup and its restore.
+    // The caller wants the values that the keys had at `index`. A restore discards the changes that
+    // were made after the backup was taken. So if `index` lies between a backup and its restore,
+    // those values are unknown.
     if let Some((_, restored_at)) = history
         .restores
         .iter()
@@ -153,8 +154,9 @@ fn changed_after<'a>(
             continue;
         };
         let overwritten = &next.before;
-        // `next.previous` is the index at which the same key was last changed before the change
-        // `next`. It is 0 if no earlier change is known.
+        // `next` is the key's first recorded change after `index`, and `next.previous` is the index
+        // of the change before it, or 0 if that is unknown. If that earlier change also came after
+        // `index`, the history must have dropped it to save space.
         let previous_index = next.previous;
         let has_dropped_change = previous_index > index;
         let may_have_dropped_change = previous_index == Index(0) && index < floor;
@@ -169,11 +171,13 @@ fn changed_after<'a>(
                 });
             }
             _ if may_have_dropped_change => return Err(too_old()),
-            // `row` is what the key held before `next`, its first recorded change after `index`.
-            // The row was itself written after `index`, yet the arms above have ruled out a dropped
-            // change. So that write was not recorded because it left the key's value and flags
-            // alone, as acquiring a lock can. The row therefore still has the value that the key
-            // had at `index`.
+            // We want the key's value at `index`. `next` is the key's first recorded change after
+            // `index`, and `row` is what `next` overwrote. The arms above have established that no
+            // change in between is missing from the history.
+            //
+            // The row's modify index can still be above `index`, because the history does not
+            // record writes that leave the value and flags alone, such as acquiring a lock. The row
+            // then still has the value that the key had at `index`.
             PreviousState::Row(row) => Some(row.clone()),
             PreviousState::Absent => None,
             PreviousState::Purged => {
@@ -207,16 +211,16 @@ fn changed_after<'a>(
 /// changed at or before that index may have been dropped from the history altogether.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
     // A key prefix can have its own rule for how much history is kept. Each rule has a `floor`, the
-    // index up to which its history may be incomplete. We need the highest floor that affects the
-    // keys in `target`. So collect the rules for prefixes inside `target`, except for rules that
-    // keep no history at all.
+    // index up to which its history may be incomplete. The history of `target` is complete only
+    // above the floors of all rules for prefixes inside it, so collect those rules. Skip the rules
+    // that keep no history at all, because their keys are never reconstructed from the history.
     let rules = history.groups.iter().map(|group| &group.rule);
     let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
-    // An operator may have set retention limits on the history of a key prefix, and removed them
-    // later. The changes that were discarded under those limits are still missing. `history.gaps`
-    // stores, for each of these prefixes, the index up to which changes may be missing. The index
-    // that we return must not be lower.
+    // This function returns the index after which the history of `target` is complete. An operator
+    // may have set retention limits for a key prefix, and removed them later. The changes that were
+    // discarded under those limits are still missing. So also consider `history.gaps`, which stores
+    // for each such prefix the index up to which changes may be missing.
     let gap_floors = history
         .gaps
         .iter()

@@ -69,8 +69,8 @@ pub enum HistoryBody {
     /// recorded changes occupy.
     Rules(Vec<(Rule, u64)>),
     /// The reply to `HistoryQuery::Trial`, which simulates an undo or a bulk write of KV keys. For
-    /// an undo, `Ok` lists the keys that would change. For a bulk write, `Ok` holds an empty list.
-    /// `Err` says why the operation would be refused.
+    /// an undo, `Ok` lists the keys that would change. For a bulk write, the list is empty, because
+    /// the query does not carry the keys to write. `Err` says why the operation would be refused.
     Trial(Result<Vec<KeyDiff>, Refusal>),
     SessionDeletions(Vec<SessionDeletion>),
 }

@@ -72,8 +72,9 @@ impl KeyOrPrefix {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Change {
     pub index: Index,
-    /// The index of the key's previous change, or 0 if that is unknown. The index stays here even
-    /// after the history has dropped that change, which shows that a change is missing.
+    /// The index of the key's previous change, or 0 if that is unknown. If the history has no
+    /// change with this index, a query for an old value can tell that the change was dropped to
+    /// save space.
     pub previous: Index,
     pub wall_ms: u64,
     /// Who made the change, and why.
@@ -163,9 +164,9 @@ pub struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HistoryRow {
     Rule(Rule),
-    /// Says that the history of the keys under this prefix may be incomplete up to this index. This
-    /// record is created when the prefix's own retention limits are removed, because those limits
-    /// may already have caused old changes to be discarded.
+    /// Says that the history of the keys under this prefix may be incomplete up to this index. The
+    /// `Rule` with a prefix's retention limits normally stores that index. This record preserves
+    /// the index after an operator has removed the rule.
     Gap(Key, Index),
     Change(Key, Change),
     /// `Restored(from, to)` records that a backup taken at index `from` was restored at index `to`,

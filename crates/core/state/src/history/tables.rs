@@ -62,13 +62,13 @@ pub(crate) struct HistoryTables {
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// An index that lets scans of the history skip a lookup for recently written keys.
+    /// A log index that speeds up scans of the KV history.
     ///
     /// A key that was written only once stores the time and author of that write in its own
-    /// `KvRow`. Rows are shared with readers, so that data cannot be erased when the history drops
-    /// it. A scan must therefore look up whether the history still lists the row, with
-    /// `has_live_note`. For rows written after this index, the history always does, and the lookup
-    /// can be skipped.
+    /// `KvRow`. When the history drops that write as too old, the data stays in the row, because
+    /// rows are shared with readers. A scan must therefore call `has_live_note` to find out whether
+    /// the data is still valid. Rows that were written after this index are known to be valid, so a
+    /// scan skips the call for them.
     ///
     /// Whenever the history drops or replaces this data for a row that is still in the KV table,
     /// this index must be raised to at least the row's modify index.
@@ -240,8 +240,8 @@ impl HistoryTables {
         Some(group_index)
     }
 
-    /// Drops the oldest change among the keys whose retention limits are in
-    /// `self.groups[group_index]`.
+    /// Each element of `self.groups` holds the recorded KV changes for one key prefix that has its
+    /// own retention limits. This drops the oldest change from the element at `group_index`.
     fn drop_oldest_of_group(&mut self, group_index: usize) {
         let Some(group) = Arc::make_mut(&mut self.groups).get_mut(group_index) else {
             return;
@@ -249,9 +249,10 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
-        // The group's oldest change is stored in one of two places. If it is the creation of a key
-        // that has not been written since, it is in the key's own row, which `oldest_created`
-        // returns. Otherwise, it is the first element of the key's list of changes.
+        // Drop the oldest recorded KV change under this key prefix. The change is stored in one of
+        // two places. If it created a key that has not been written since, it may be in the key's
+        // own row, which `oldest_created` then returns. Otherwise, it is the first element of the
+        // key's list of changes.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             self.notes_dropped_through = self.notes_dropped_through.max(index);
@@ -261,9 +262,9 @@ impl HistoryTables {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
             self.put(list);
-            // Only the oldest of this key's changes was dropped, so the key still appears in the
-            // history. Return without raising `floor`, which tells queries that keys last changed
-            // up to that index may be missing from the history altogether.
+            // The code above has dropped the key's oldest change, but newer changes remain. So
+            // return without raising `floor`. That field only marks the index up to which whole
+            // keys may be missing from the history, and this key is still there.
             return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
@@ -294,10 +295,12 @@ impl HistoryTables {
                 return;
             }
         }
-        // The key's row may hold the time and author of the key's creation. The list `changes`
-        // supersedes that data, but the row is shared with readers, so the data cannot be erased.
-        // Scans of the history trust such data in any row that is newer than the index
-        // `notes_dropped_through`. So raise that index, to make them check this row first.
+        // The key's history is about to be stored as the list `changes`. But the key's row may
+        // still hold an older record, the time and author of the key's creation. That record cannot
+        // be erased, because the row is shared with readers.
+        //
+        // A scan of the history checks whether such a record is obsolete only for rows up to the
+        // index `notes_dropped_through`. So raise that index to cover this row.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             self.convert_to_list(row);
@@ -332,8 +335,8 @@ impl HistoryTables {
             wall_ms: change.wall_ms,
             by: change.by.clone(),
         };
-        // `row.creation` can be set only once. If the field already holds a different time or
-        // author, leave it unchanged and return false.
+        // `row.creation` can be set only once. If it already holds a different time or author,
+        // return false, so that the caller stores the change in a separate list instead.
         let stored = row.creation.0.get_or_init(|| creation.clone());
         *stored == creation
     }
@@ -350,12 +353,12 @@ impl HistoryTables {
         }
     }
 
-    /// Returns true if the key's history should be read from `row` itself.
+    /// Returns true if `row` itself holds the valid history of its key.
     ///
-    /// A key that was written only once stores the time and author of that write in its row. That
-    /// data can never be erased from the row, so its presence is not enough. This returns false if
-    /// the history has since dropped that write as too old, or has stored the key's history
-    /// elsewhere.
+    /// A key that was written only once stores the time and author of that write in its row. The
+    /// history may later drop that write as too old, or move it to a separate list. The data then
+    /// stays in the row, because rows are shared with readers. So this also checks that the row is
+    /// still in the history's set of valid rows.
     fn has_live_note(&self, row: &Arc<KvRow>) -> bool {
         has_creation_note(row)
             && self
@@ -584,11 +587,10 @@ impl HistoryTables {
         lists
     }
 
-    /// Removes the history of keys that were written only once, and returns their KV rows. These
-    /// keys have no list of changes. Their whole history is the time and author stored in the row.
-    ///
-    /// Only keys that meet two conditions are affected: they match `target`, and they fall under
-    /// the retention rule for `rule_prefix`.
+    /// A key that was written only once stores its whole history in its KV row, and each retention
+    /// rule has a set of those rows. This removes the rows that match `target` from the set of the
+    /// rule for `rule_prefix`. It returns them, so that the caller can add them to the set of
+    /// another rule.
     fn take_noted_rows(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &rule_prefix.0) {
@@ -711,9 +713,10 @@ impl HistoryTables {
                 let is_next = self.groups.last().map_or(rule.prefix.is_empty(), |last| {
                     last.rule.prefix < rule.prefix && self.groups.len() < RULES_MAX
                 });
-                // Each loaded change is counted against the retention rule that covers its key. A
-                // rule that arrived later would miss those changes, so refuse a rule once any
-                // change has been loaded.
+                // This record from a snapshot or backup sets the retention limits for a key prefix.
+                // Each recorded KV change is filed under its limits as it is loaded, so all limits
+                // must come before the first change. Refuse the record if a change has been loaded
+                // already.
                 let has_changes = self.bytes() > 0;
                 if !is_next || has_changes || rule.limits.changes > CHANGES_MAX {
                     return false;
@@ -756,12 +759,13 @@ impl HistoryTables {
     }
 }
 
-/// Returns the time between two changes of a key, which decides whether they count as a burst.
+/// Returns the time between two changes of a key. If the time is short, the changes count as a
+/// burst, of which the history keeps only a few.
 ///
-/// If the clock was set back, `last_ms` lies in the future. Older versions of Tribune return 0
-/// then, so that every such change looks like part of a burst. Taking the absolute difference
-/// avoids that. All servers must compute the same state, so it is used only once they all support
-/// it, which `has_age_clock` indicates.
+/// If the clock was set back, `last_ms` lies in the future. Older versions of Tribune then return
+/// 0, which looks like a burst. The absolute difference avoids that mistake, but all servers must
+/// switch to it together. The upgrade that enables it also adds the `AgeClock`, so `has_age_clock`
+/// tells whether the cluster has switched.
 fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
     if has_age_clock {
         now_ms.abs_diff(last_ms)
@@ -791,9 +795,9 @@ fn keep_newest(changes: &mut Changes, changes_max: usize) {
     changes.drain(..changes.len().saturating_sub(changes_max));
 }
 
-/// True if `row` stores the time and the author of its key's creation. That data is never erased
-/// from a row, so it may be there even though the history has dropped it as too old.
-/// `has_live_note` checks for that case too.
+/// True if `row` stores the time and the author of its key's creation. That data stays in the row
+/// even after it has expired from the KV history. To find out whether it is still valid, use
+/// `has_live_note` instead.
 fn has_creation_note(row: &KvRow) -> bool {
     row.creation.0.get().is_some()
 }

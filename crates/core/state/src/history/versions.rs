@@ -91,11 +91,13 @@ impl<'a> Search<'a> {
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let covers_all_keys = self.target.key.is_empty();
         let has_lower_bound = self.after > Index(0);
-        // `journal` holds only the latest changes, so reading it pays off only if the search can
-        // end within those changes. That is likely in two cases. A search of all keys soon finds
-        // `self.limit` changed keys. A search with a lower bound (`self.after`) need not look
-        // further back than that index. A search for a single key gains nothing, because that key's
-        // history can be looked up directly.
+        // `journal` holds only the latest changes. Reading it is faster than scanning the history
+        // of every key, but helps only if the requested versions are all among those changes. That
+        // is likely if the client asks about all keys, because `self.limit` changed keys are then
+        // soon found. It is also likely if the client wants only the versions after an index
+        // (`self.after`).
+        //
+        // A request for a single key needs no scan, and so gains nothing from the journal.
         let is_worthwhile = self.target.is_prefix && (covers_all_keys || has_lower_bound);
         let includes_newest = now < self.before;
         if !is_worthwhile || !includes_newest {
@@ -193,9 +195,8 @@ fn limit_values(versions: &mut Vec<Version>, wants_values: bool) {
 
 /// Returns the index of the key's newest version that is older than the index `before`.
 ///
-/// Each recorded change wrote one version. One more version may be known, namely the one that
-/// existed before the oldest recorded change. It is considered if none of the recorded changes is
-/// old enough.
+/// This is normally the index of a recorded change. If all recorded changes are too new, the
+/// function tries the version that the oldest of them overwrote.
 fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Index> {
     if let Some(change) = history.changes.iter().rfind(|change| change.index < before) {
         return Some(change.index);

@@ -87,10 +87,10 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
                 )));
             }
             history.set_rule(writer.index, prefix, *limits);
-            // The operator has just changed how much history is kept under `prefix`, and may have
-            // turned the history off. The old values of those keys must then not be stored
-            // anywhere. But the stored error message of a failed rollout may quote KV values, so
-            // erase each message that might quote a key whose history is off.
+            // The operator may have just turned off the history for `prefix`, so that no old values
+            // of its keys are kept. Old values can also hide in error messages: when a node fails
+            // to load new KV values, its message is stored, and may quote them. So erase each
+            // stored message that might quote a key whose history is off.
             let further_keys = None;
             errors::purge(writer.tables, further_keys);
             Ok(0)

@@ -41,10 +41,10 @@ pub enum KvBody {
 impl KvQuery {
     /// Returns the key or prefix whose changes wake this query when it blocks.
     ///
-    /// A query that lists a prefix with no keys under it is a special case. It reports the index of
-    /// the whole KV table, and watches a shorter prefix (see `shared_with_neighbours`). For
+    /// A query that lists a prefix with no keys under it is a special case. As in Consul, it
+    /// reports the index of the whole KV table, and also wakes for keys with similar names. For
     /// example, if there are no keys under `app/db/`, a query for that prefix may wake when
-    /// `app/web` changes. This matches Consul's behaviour, on which some clients depend.
+    /// `app/web` changes. `shared_with_neighbours` describes the exact rule.
     pub(crate) fn topics(&self, tables: &KvTables) -> Vec<Topic> {
         match self {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
@@ -80,9 +80,10 @@ pub(crate) fn answer(
             rows.retain(|row| filter.shows(Resource::Key, row.key()));
             (prefix_index(tables, prefix, newest), KvBody::Rows(rows))
         }
-        // Listing the top-level names with full read access does not need to visit every row. Other
-        // lists do, either to find the highest modify index under the prefix, or to find out
-        // whether ACLs hide a key.
+        // Listing the top-level names with full read access does not need to visit every row,
+        // because the index to report is simply that of the whole KV table. Other lists do, either
+        // to find the highest modify index under the prefix, or to find out whether ACLs hide a
+        // key.
         KvQuery::Keys { prefix, separator }
             if prefix.is_empty() && filter.shows_all(Resource::Key) =>
         {
@@ -127,8 +128,9 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     // false, the function returns the index of the whole KV table instead of an index for the
     // prefix.
     let mut has_own_index = newest.is_some();
-    // Old tombstones are removed eventually, and `tables.floor` is at least the index of every
-    // removed one. Starting there keeps the index of the prefix from decreasing.
+    // The index to report for a prefix is the highest index among its keys and tombstones. Old
+    // tombstones are removed eventually, which must not lower that index. So report at least
+    // `tables.floor`, which is no lower than the index of any removed tombstone.
     let mut index = newest.unwrap_or_default().max(tables.floor);
     for tombstone in tables.tombstones_under(prefix) {
         // Suppose that `a/` was deleted recursively, and a client then lists `a/b/`. Consul acts as

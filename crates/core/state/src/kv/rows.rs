@@ -270,9 +270,9 @@ pub(crate) struct Tombstone {
     /// If the key was removed by a recursive delete, this is the length in bytes of the deleted
     /// prefix. Otherwise it is `None`.
     ///
-    /// The length is needed to report the same `X-Consul-Index` as Consul. After a recursive delete
-    /// of `a/`, a query that lists the longer prefix `a/b/` must report the index of the whole KV
-    /// table, not that of this tombstone (see `prefix_index`).
+    /// After a recursive delete of `a/`, Consul answers a query for the longer prefix `a/b/` with
+    /// the index of the whole KV table. To do the same, `prefix_index` detects that case by
+    /// comparing this length with the length of the queried prefix.
     pub tree_bytes: Option<u32>,
 }
 
@@ -337,8 +337,9 @@ impl KvTables {
     pub(crate) fn scan(&self, prefix: &Key) -> impl Iterator<Item = &Arc<KvRow>> + use<'_> {
         let first = full_key(prefix.as_bytes());
         let rows = self.rows.starting_at(first.as_slice()).map(|item| &item.0);
-        // Prefetch the upcoming rows. Calling `key_end` loads both the `KvRow` and its separately
-        // allocated `bytes` into the processor's cache.
+        // Prefetch the upcoming rows. The result of `key_end` is not used. The method is called
+        // only because it reads both the `KvRow` and its separately allocated bytes, which pulls
+        // them into the processor's cache.
         let rows = read_ahead(rows, |row| row.key_end());
         rows.take_while(move |row| row.full_key().starts_with(&first))
     }
@@ -393,8 +394,9 @@ impl KvTables {
         Key(prefix.0.slice(..second_best_len.max(1)))
     }
 
-    /// Compares `name` with the keys that do not start with `excluded`, and returns the length of
-    /// the longest common prefix.
+    /// Returns the length of the longest prefix that `name` shares with a stored key, ignoring the
+    /// keys that start with `excluded`. This tells the caller how far it must shorten the prefix
+    /// `excluded` to match at least one more key.
     ///
     /// `excluded` must be a prefix of `name`. In sorted order, the best match is then directly
     /// before or after the excluded keys, so only two keys need to be compared.
@@ -511,7 +513,8 @@ fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
 /// Returns the smallest key that sorts after every key that starts with `prefix`.
 fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
-    // Drop trailing 0xff bytes, and increment the last byte that remains.
+    // Incrementing the last byte gives the first key that sorts after all keys with this prefix. A
+    // byte of 0xff cannot be incremented, so drop it and try the byte before.
     while let Some(last) = end.pop() {
         if last < u8::MAX {
             end.push(last + 1);

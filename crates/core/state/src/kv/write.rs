@@ -179,9 +179,9 @@ fn delete(writer: &mut Writer<'_>, key: &Key) {
 
 /// Deletes every key under `prefix`.
 ///
-/// Each key's tombstone records the length of `prefix`. A later query for a longer prefix needs
-/// that length to report the same index as Consul does after a recursive delete (see
-/// `prefix_index`).
+/// Each key's tombstone records the length of `prefix`. After a recursive delete of `a/`, Consul
+/// answers a query for `a/b/` with the index of the whole KV table. `prefix_index` does the same,
+/// and recognises that case by the recorded length being shorter than the queried prefix.
 fn delete_tree(writer: &mut Writer<'_>, prefix: &Key) {
     let keys: Vec<Key> = writer
         .tables

@@ -13,8 +13,8 @@ use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
 /// `CaLedger::holds_ms` records how much longer each CA root is needed. Once it has more entries
-/// than this, those whose time has run out are dropped, unless the root is still one of this
-/// datacenter's own.
+/// than this, those whose time has run out are dropped. The entries for this datacenter's current
+/// roots are kept, because a trusted root without an entry counts as still needed.
 const PRUNE_HOLDS_ABOVE: usize = 128;
 /// The maximum number of datacenters in `CaLedger::datacenters`. This is more than one WAN gossip
 /// pool can carry.

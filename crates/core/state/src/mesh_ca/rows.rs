@@ -128,18 +128,21 @@ impl ConnectTables {
             .iter()
             .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
-            // The backup is from another CA, so this datacenter stops trusting the roots that it
-            // had before the restore. It must also forget that they were its own, or a later
-            // restore would mistake them for earlier roots of the current CA. `was_own_root`
-            // recognizes own roots by their `LeafKind::Agent` entries in `holds_ms`, so remove
-            // those entries.
+            // The backup is from another CA, so this datacenter stops trusting the CA roots that it
+            // had before the restore. It must also forget that they were its own. Otherwise,
+            // restoring a backup with those roots would look like a return to an older state of the
+            // new CA, whose roots would then stay trusted.
+            //
+            // `holds_ms` has a `LeafKind::Agent` entry for each root that has signed this
+            // datacenter's agent certificates. `was_own_root` relies on those entries, so remove
+            // them.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;
         }
-        // The backup is from the same CA, so keep trusting the roots from before the restore
-        // (`replaced`). Add those that the backup lacks to the front of the list, in their original
-        // order.
+        // The backup is an older state of the same CA. Certificates that were signed by the roots
+        // from before the restore (`replaced`) are still in use, so keep trusting those roots. Add
+        // each one that the backup lacks, without its private key.
         for root in replaced.iter().rev() {
             let is_restored = self.roots.iter().any(|restored| restored.id == root.id);
             if !is_restored {
@@ -153,10 +156,13 @@ impl ConnectTables {
     /// roots at some time. `replaced` lists the roots that the datacenter had just before the
     /// restore.
     fn was_own_root(&self, root: &CaRoot, replaced: &[Arc<CaRoot>]) -> bool {
-        // Finding `root` in `replaced` shows that it was this datacenter's own, but that list lacks
-        // the roots that have been retired since the backup was taken. So also look in `holds_ms`.
+        // A backup is being restored, and `root` is one of its CA roots. Check whether this
+        // datacenter has ever used that root. It has if the root is in `replaced`, the list of its
+        // roots just before the restore.
+        //
+        // An older root may have been removed from that list already. So also look in `holds_ms`.
         // That map has an entry for each root that has signed certificates for this datacenter's
-        // agents, and the entry usually remains after the root is retired.
+        // agents, and the entry usually outlives the root.
         let use_by_agents = RootUse {
             root_id: root.id.clone(),
             kind: LeafKind::Agent,

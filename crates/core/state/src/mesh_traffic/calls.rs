@@ -87,8 +87,9 @@ pub struct SentCalls {
     /// The number of calls that never reached the destination service's proxy. They are missing
     /// from the counts which that proxy reports.
     pub unreached: u64,
-    /// The number of calls that were sent to the destination's proxy, but got no complete response.
-    /// That proxy also includes these calls in the request count that it reports.
+    /// The number of calls that the calling service's proxy sent to the destination's proxy, but
+    /// for which it got no complete response. The destination's proxy counts these calls as
+    /// received, so the leader must not add them to the number of requests again.
     pub unanswered: u64,
     /// The cause of the most recent failure.
     pub cause: Option<FailureCause>,

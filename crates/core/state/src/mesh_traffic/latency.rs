@@ -25,7 +25,9 @@ impl Latencies {
     #[inline]
     pub fn bucket_of(time: Duration) -> u8 {
         let us = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
-        // The bucket is 2^`doublings` µs wide.
+        // Long durations go into wider buckets. The buckets for the shortest durations are 1 µs
+        // wide, and the width then doubles every `BUCKETS_PER_DOUBLING` buckets. Find out how often
+        // it has doubled for a duration of `us`.
         let doublings = (us / BUCKETS_PER_DOUBLING).max(1).ilog2();
         let time_in_widths = us >> doublings;
         u8::try_from(doublings * BUCKETS_PER_DOUBLING + time_in_widths).unwrap_or(Self::BUCKETS - 1)

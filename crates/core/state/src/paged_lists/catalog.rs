@@ -149,9 +149,9 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// Returns true if the service `name` can be left out of the list of services. That is the case
-    /// if all its instances are sidecar proxies, and each service that they proxy has its own entry
-    /// in the list.
+    /// When listing services, sidecar proxies are shown as part of the service that they proxy.
+    /// Returns true if the service `name` therefore needs no entry of its own. That is the case if
+    /// all its instances are sidecars, and all the services that they proxy are listed.
     fn is_shown_with_destinations(&self, name: &ServiceName) -> bool {
         let mut last_destination = None;
         for row in self.tables.instances(name) {
@@ -470,11 +470,13 @@ impl<'a> Listing<'a> {
         Some(nodes.collect_set())
     }
 
-    /// Returns true if the query can skip the healthy nodes or instances, and get their number by
-    /// subtracting the unhealthy ones from the total.
+    /// Returns true if the query can be answered without reading the healthy nodes, instances or
+    /// checks.
     ///
-    /// Every response includes that number, even if the query asks to list only unhealthy rows. The
-    /// shortcut works only for such a query, and only if neither ACLs nor a search hide any rows.
+    /// A response says how many rows are healthy, even if the query lists only the unhealthy ones.
+    /// For such a query, the healthy rows can be counted by subtracting the unhealthy ones from the
+    /// size of the table. That gives the right count only if neither ACLs nor a search hide any
+    /// rows.
     fn only_counts_passing(&self) -> bool {
         use StatusSelection::{Failing, Only};
         let lists_only_failing = matches!(

@@ -87,7 +87,8 @@ fn check_new_row(
     }
 
     if row.is_template {
-        // A template that already exceeds the limit may keep its number of variables.
+        // A template that was restored from a backup may already have more than `VARIABLES_MAX`
+        // variables. Let it keep that many, so that it can still be edited.
         let old_count = old.map_or(0, |old| template::count_variables(old.query()));
         let new_count = template::count_variables(query.clone());
         if new_count > VARIABLES_MAX.max(old_count) {
@@ -99,7 +100,8 @@ fn check_new_row(
 }
 
 /// Returns an error message if the query's definition is invalid in itself, regardless of what the
-/// cluster stores. A normal write refuses an invalid definition, but a restore accepts it.
+/// cluster stores. A restore does not validate definitions, so this is the way to find imported
+/// queries that a normal write would refuse.
 pub fn complaint(row: &PreparedRow) -> Option<String> {
     let query = row.query();
     if let Err(error) = validate(&query) {

@@ -145,8 +145,9 @@ pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<
     // datacenter means `home`, and an empty service name means `query.service`.
     let candidates = nearest.chain(listed).map(|name| (name, "")).chain(targets);
 
-    // The list starts with the query's own target so that duplicates of it are skipped too. That
-    // first item is not returned.
+    // `order` collects the datacenters and services to fail over to, without duplicates. Start it
+    // with the query's own datacenter and service, so that the query never fails over to itself.
+    // That first item is not returned.
     let mut order = vec![QueryTarget {
         datacenter: home.into(),
         service: query.service.clone(),

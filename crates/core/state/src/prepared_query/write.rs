@@ -87,7 +87,8 @@ pub(super) const NOT_AN_ID: &str =
 pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), QueryWriteError> {
     let PreparedRow { name, session, .. } = row;
     if tables.prepared.conflicting_row(row).is_some() {
-        // A template with an empty name matches every name, and there can be only one of those.
+        // Another query already has this name. If the name is empty, both queries are catch-all
+        // templates, and that case has an error message of its own.
         if name.is_empty() {
             return Err(QueryWriteError::SecondCatchAll);
         }
@@ -100,8 +101,9 @@ pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), Query
         return Ok(());
     }
 
-    // `parse` accepts several spellings of a UUID, but when a session ends, its queries are found
-    // only by the hyphenated one.
+    // A prepared query can be tied to a session, and is then deleted when the session ends. That
+    // deletion looks the query up by the hyphenated form of the session's UUID. `parse` accepts
+    // other spellings too, so reject those here, or the query would outlive its session.
     match tables.sessions.parse(session) {
         Some(id) if id.to_string().eq_ignore_ascii_case(session) => Ok(()),
         _ => Err(QueryWriteError::InvalidSession(session.clone())),

@@ -20,8 +20,9 @@ pub(super) const RESTORED: &str = "a backup was restored";
 /// whose token may not read the node or the keys is shown this text instead of the node's message.
 const HIDDEN: &str =
     "a node has failed. Details are hidden: the token cannot read the node or some of its keys";
-/// The text that is stored in place of a node's error message when the message is erased, because
-/// it might quote a KV value that must not be kept.
+/// When a node fails to load new KV values, its error message is stored, and may quote those
+/// values. This text replaces the message if an operator erases the old values of the keys, or has
+/// turned off their history.
 const PURGED: &str = "the error may contain values that are purged or have no history";
 
 /// Why a rollout (a KV change that is delivered to the nodes in steps) has ended. The Raft log and
@@ -110,10 +111,11 @@ pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
 /// might quote a key whose history is turned off. If `target` is given, it also erases each message
 /// that might quote that key, or a key under that prefix.
 pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
-    // Older versions of Tribune never erased the error messages that nodes report for failed KV
-    // changes. Log entries that those versions wrote must give the same result when they are
-    // replayed. So do nothing until the cluster has upgraded to the log format that introduced the
-    // erasing.
+    // When a node fails to load new KV values, its error message is stored, and may quote those
+    // values. This function erases such messages if the values must not be kept.
+    //
+    // Older versions of Tribune do not erase them, and all servers must apply a log entry in the
+    // same way. So do nothing until the cluster has upgraded to the log format `LEVEL_SAFETY`.
     if !tables.has_safety_rules() {
         return;
     }
@@ -143,19 +145,22 @@ fn purged_error(node: &str) -> String {
     format!("{node}: {PURGED}")
 }
 
-/// Returns true if `scope` contains a KV key that is configured to keep no history of old values.
+/// Returns true if the error message of `rollout` might quote the value of a KV key whose history
+/// is turned off. `scope` is the prefix of the keys that the message can quote.
 ///
-/// The setting alone is not enough. Such a key must actually exist in the KV store, or be one of
-/// the keys that the KV change `rollout` writes or deletes.
+/// Only real keys have values to quote. So a key counts only if it exists in the KV store, or if
+/// `rollout` writes or deletes it.
 fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyOrPrefix) -> bool {
     tables.history.prefixes_off().any(|prefix_off| {
-        // Find the keys that are under both `prefix_off` and `scope`. For `a/` and `a/b/`, these
-        // are the keys under `a/b/`. The longer prefix sorts last, so `max` picks it.
+        // `scope` is the prefix of the keys that an error message might quote, and `prefix_off` is
+        // a prefix whose old values must not be kept. Only keys under both prefixes require erasing
+        // the message. For `a/` and `a/b/`, those are the keys under `a/b/`. The longer prefix
+        // sorts last, so `max` picks it.
         let overlap = prefix_off.max(&scope.key);
-        // This function looks for keys in `scope` that keep no history, and `prefix_off` is one
-        // prefix whose history is turned off. That prefix is irrelevant if it has no keys in common
-        // with `scope`. It is also irrelevant if a more specific setting turns the history back on
-        // for the common keys (`overlap`).
+        // An error message must be erased if it might quote a key whose history is turned off, as
+        // it is under `prefix_off`. The message can only quote keys under the prefix `scope`. So
+        // ignore `prefix_off` if the two prefixes have no keys in common. Also ignore it if a more
+        // specific setting turns the history back on for the common keys (`overlap`).
         if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
         }

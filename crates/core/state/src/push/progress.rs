@@ -129,12 +129,12 @@ impl Follower {
 /// up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetVersion {
-    /// A node can sync KV keys to local files or programs. With this variant, the node counts as up
-    /// to date once it has synced all changes up to the given index.
+    /// A client is waiting for nodes to copy KV values to their local files or programs. A node is
+    /// done once its copy includes all changes up to this index.
     Index(Index),
-    /// A node counts as up to date once its local copies of the KV keys have the new values from
-    /// one particular rollout. A rollout is a KV change that is delivered to the nodes in steps,
-    /// and the field is its id.
+    /// A rollout is a KV change that selected nodes try out before it is written to the KV store.
+    /// The field is the id of a rollout. Whoever waits for that rollout considers a node done once
+    /// the node's local files or programs use the new values.
     Rollout(Index),
     /// A node counts as up to date only if its local copies of the KV keys were read at exactly
     /// this index.
@@ -146,13 +146,13 @@ pub enum TargetVersion {
 }
 
 impl TargetVersion {
-    /// A client has written keys, and waits until the nodes have synced the written values to their
-    /// local files or programs. This chooses the index at which a node must have read the keys in
-    /// order to count as done.
+    /// A client has written keys, and waits until the nodes have copied the written values to their
+    /// local files or programs. Each node reports the `X-Consul-Index` of the KV response that it
+    /// has copied. This function decides which reported indexes count as done.
     ///
     /// The client wrote `keys` keys at `index`, and `intact` of them are still unchanged. If all
-    /// are unchanged, a read at `index` or later has the client's values. Otherwise a later read
-    /// could have other values, so only a read at exactly `index` counts.
+    /// are unchanged, `index` or any later index counts. Otherwise a later response could have
+    /// other values, so only nodes that report exactly `index` count.
     pub fn written(Written { index, keys }: Written, intact: u64) -> TargetVersion {
         if intact < keys {
             TargetVersion::Replaced(Index(index))
@@ -168,7 +168,9 @@ impl TargetVersion {
     /// `newest` is the index of the last change under that prefix. If the client waits for a higher
     /// index than `newest`, reaching `newest` is enough, because the keys have not changed since.
     ///
-    /// `running` lists the ids of the staged rollouts that have not ended yet.
+    /// A node may also be trying out values from a rollout, a KV change that selected nodes get
+    /// before it is stored. `running` lists the ids of the rollouts in progress. The values of any
+    /// other rollout may have been cancelled, and so make the node out of date.
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
             TargetVersion::Index(index) => {
@@ -190,9 +192,12 @@ impl TargetVersion {
     }
 }
 
-/// Determines whether a node has synced the version `goal` of its KV keys to its local files and
-/// programs. A node can sync several prefixes to several destinations, and the worst state among
-/// them is returned.
+/// Nodes can keep local copies of KV keys, by writing the values to files or passing them to
+/// programs. This function determines whether one node's copies have reached the state of the KV
+/// store that `goal` describes. `held` is the node's latest report to the leader, if there is one.
+///
+/// Each copy is rated with a `NodeState`, such as `Current`, `Behind` or `Failed`, and the node
+/// gets the worst of those ratings.
 pub fn progress(
     follower: &Follower,
     held: Option<&HeldReport>,
@@ -216,8 +221,10 @@ pub fn progress(
         }
         for sync in syncs {
             let state = sync_state(sync, &reaches_goal);
-            // `NodeState` is ordered from best (`Current`) to worst (`Failed`). Report the error of
-            // the file or program that is in the worst state.
+            // The node copies KV values to several local files or programs, and `state` says how
+            // well one of those copies is doing, from best (`Current`) to worst (`Failed`). Only
+            // one error can be reported for the node, so prefer the error of the copy that is doing
+            // worst.
             let is_worst_so_far = state > NodeState::Current && state >= result.state;
             if is_worst_so_far && !sync.error.is_empty() {
                 result.error = format!("{}: {}", sync.name, sync.error);
@@ -227,9 +234,9 @@ pub fn progress(
         }
     }
 
-    // A node can sync KV values to several local files and programs, and the loop above has checked
-    // each of those destinations. Next, check for problems that concern the node as a whole. Their
-    // messages replace any error found above.
+    // The loop above has checked whether each of the node's local copies of the KV values is up to
+    // date. Next, look for a cause that concerns the whole node, such as the node being down. Such
+    // a cause explains more than the error of a single copy, and is reported instead.
     if follower.is_down && result.state != NodeState::Current {
         result.state = NodeState::Down;
         result.error = "the node is down".to_owned();
@@ -257,20 +264,18 @@ fn sync_state(sync: &SyncStatus, reaches_goal: &dyn Fn(&KeysVersion) -> bool) ->
             NodeState::Behind
         };
     };
-    // The node syncs KV keys to a local file or program, and that has failed. `failed.index` is the
-    // index of the values that could not be synced. An index of 0 means that syncing would fail
-    // with any values, for example because the node may not read the keys.
+    // A node has reported that it could not copy KV values to a local file or program.
+    // `failed.index` is the index of those values. An index of 0 means that the values are not the
+    // cause, for example because the node may not read the keys. Waiting for newer values then does
+    // not help.
     let fails_every_version = failed.index == 0;
     // A client is waiting for a node to sync certain KV values to a local file or program, and the
-    // node has reported an error. Return `Failed` in three cases:
+    // node has reported an error. If the node has not tried the awaited values yet, they may still
+    // work, so return `Behind`. Return `Failed` in the remaining cases:
     //
-    // - The node has synced the awaited values. A success clears `sync.failed`, so the error must
-    //   have occurred afterwards.
+    // - The node has synced the awaited values, but has run into an error since then.
     // - The error would occur with any values.
     // - The error occurred while syncing the awaited values.
-    //
-    // Otherwise, the error concerns other values. The awaited values may still work, so return
-    // `Behind`.
     if has_applied_goal || fails_every_version || reaches_goal(failed) {
         NodeState::Failed
     } else {

@@ -23,8 +23,9 @@ use crate::ids::{Index, Key, NodeName};
 use crate::kv::KvRow;
 use crate::store::Tables;
 
-/// A query about bulk writes to one key prefix, and about their delivery to the nodes. New variants
-/// go at the end, because the order is part of the encoding.
+/// Nodes can sync KV keys to local files or programs. This is a query about bulk writes to one key
+/// prefix, and about how those nodes receive the written values. New variants go at the end,
+/// because the order is part of the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum PushQuery {
     /// Returns the rollouts (KV changes that reach the nodes in steps) that overlap the given
@@ -37,9 +38,11 @@ pub enum PushQuery {
     /// Returns the nodes that sync keys under the given prefix to local files or programs.
     Followers(Key),
     /// Counts how many of the keys that a write changed are still as that write left them. The
-    /// fields are the prefix of the keys and the index of the write. A client that waits for its
-    /// write to reach the nodes uses the count to notice that some of its values have been
-    /// replaced.
+    /// fields are the prefix of the keys and the index of the write.
+    ///
+    /// A client can wait until nodes have copied its write to their local files or programs. If a
+    /// later write has replaced some of the values, a node may never see them. The count lets the
+    /// client notice that, instead of waiting in vain.
     Intact(Key, Index),
     /// Returns the id of the cluster, and the index at which the cluster was last restored from a
     /// backup or recovered after losing its quorum.
@@ -49,7 +52,8 @@ pub enum PushQuery {
     /// accident rather than deleted on purpose.
     Origin(Key),
     /// Returns the keys under the given prefix that are in use as locks or semaphores. Bulk writes,
-    /// undos and partial restores skip these keys.
+    /// resets to earlier values and partial restores skip these keys, so that they do not disturb
+    /// the programs that hold the locks.
     Held(Key),
 }
 
@@ -73,9 +77,10 @@ pub enum PushBody {
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
-    /// The name and `CreateIndex` of the first key under the queried prefix. The keys themselves
-    /// are fetched by a separate query. If that query returns a different first key, `origin` may
-    /// not apply to the fetched keys.
+    /// The name and `CreateIndex` of the first key under the queried prefix. The field `origin`
+    /// says which cluster answered this query, but the keys themselves are fetched by a second
+    /// query. The cluster might be rebuilt or restored in between. A different first key in the
+    /// second answer is a sign of that, so `origin` is then not trusted.
     first: Option<(Key, Index)>,
 }
 
@@ -99,10 +104,10 @@ impl OriginProof {
     /// Returns the id of the cluster that the KV rows in `rows` were read from, and the index at
     /// which that cluster was last restored or recovered.
     ///
-    /// `self` and `rows` come from two separate queries for one key prefix, and the cluster may
-    /// have been rebuilt or restored between them. As a spot check, this compares the first key
-    /// that each query saw. If the keys differ in name or `CreateIndex`, it returns the default
-    /// value, which means "unknown".
+    /// Those two values were fetched by one query, and `rows` by another. If the two queries saw a
+    /// different first key (by name or `CreateIndex`), the cluster may have been rebuilt or
+    /// restored in between. The function then returns the default value, which means "unknown".
+    /// This is only a spot check, and misses a restore that leaves the first key as it was.
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(key_and_create_index) == self.first {
             self.origin.clone()
@@ -123,11 +128,12 @@ pub struct NodeSteps {
     /// The id and the edits of each rollout (a KV change that reaches the nodes in steps) that has
     /// reached this node, but is not yet written to the KV store.
     pending: Vec<(Index, Vec<Edit>)>,
-    /// The node must not use a read of the keys whose index is lower than this.
+    /// A node that copies KV keys to local files or programs must ignore any KV response whose
+    /// `X-Consul-Index` is below this value.
     ///
-    /// A rollout gives new values to some nodes first, and writes them to the KV store later. This
-    /// is the highest index at which a rollout that included this node wrote its values to the KV
-    /// store. A read from before that index would take the node back to the old values.
+    /// A rollout gives new values to selected nodes first, and writes them to the KV store later.
+    /// This is the highest index at which a rollout that had selected the querying node made that
+    /// write. An older response would take the node back to the old values.
     pub keys_index_min: Index,
 }
 
@@ -136,9 +142,10 @@ impl NodeSteps {
     /// before they reach the KV store. This function applies those values (`self.pending`) on top
     /// of `rows`, the rows of the KV store.
     ///
-    /// The caller has read `rows` with a separate query, which reported `index`. Returns `None` if
-    /// `index` is below `self.keys_index_min`. The rows are then too old to use, because they lack
-    /// a change that the node has already received.
+    /// The caller has read `rows` with a separate query, which reported `index`. A rollout may have
+    /// written its values to the store after that index, and is then missing from both `rows` and
+    /// `self.pending`. The node would go back to the old values, so this returns `None` in that
+    /// case.
     pub fn apply(
         &self,
         index: Index,
@@ -150,14 +157,14 @@ impl NodeSteps {
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut applied_ids = Vec::new();
         for (id, edits) in &self.pending {
-            // A staged rollout gives its `edits` to some nodes before writing them to the KV store.
-            // Those nodes apply the edits on top of `keys`, the rows that they have read from the
-            // store.
+            // `edits` is a KV change that this node tries out before the change is written to the
+            // KV store. The node applies the edits on top of `keys`, the rows that it has read from
+            // the store.
             //
             // Each edit can name the modify index that it expects its key to have. If any key has a
-            // different index, the edits were made for another state of the keys. For example, the
-            // rollout may have written them to the store by now. Skip all of them in that case, so
-            // that the node uses the stored values and not a mixture of two states.
+            // different index, the edits were made for another state of the keys. For example, they
+            // may have been written to the store by now. In that case, apply none of the edits, so
+            // that the node does not use a mixture of two states.
             let fits = edits
                 .iter()
                 .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
@@ -232,8 +239,8 @@ fn visible_rollouts(
     filter: &RowFilter<'_>,
 ) -> (Index, Vec<Arc<Rollout>>) {
     // `shows_prefix` is called for its side effect: it marks the result as filtered by ACLs unless
-    // the token may read the whole prefix. The mark depends only on the token, so it does not
-    // reveal whether anything was actually hidden.
+    // the token may read the whole prefix. The mark deliberately depends only on the token.
+    // Otherwise it would reveal that changes are being made to keys that the token may not read.
     shows_prefix(filter, prefix);
 
     let mut index = tables.pushes.floor;
@@ -274,10 +281,11 @@ fn node_steps(
         };
 
         if let Some(written_at) = rollout.written() {
-            // This staged rollout first sent its new values directly to selected nodes, including
-            // `node`. It has since written them to the KV store, at the index `written_at`, and
-            // they are not sent separately any more. So the node must read the store at that index
-            // or later, or it would go back to the old values.
+            // `rollout` is a KV change that `node` was given to try out before the change was
+            // stored. The change has since been written to the KV store at the index `written_at`,
+            // so it is not sent to the node separately. The node reads the store with another
+            // query, whose answer may be older. Tell the node to ignore answers from before
+            // `written_at`, or it would go back to the old values.
             index = index.max(written_at);
             steps.keys_index_min = steps.keys_index_min.max(written_at);
         } else if let Some(end) = &rollout.end {
@@ -327,12 +335,13 @@ fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
     filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()))
 }
 
-/// Counts the keys under `prefix` that are still as the write at the index `written` left them. A
-/// client that waits for that write to reach the nodes uses the count to notice that some of its
-/// values have been replaced.
+/// Counts the keys under `prefix` that are still as the write at the index `written` left them.
+/// Keys that the caller may not read are left out.
 ///
-/// A key also counts as replaced if a later staged rollout is trying out a new value for it,
-/// because some nodes already use that value. Keys that the caller may not read are left out.
+/// A client can wait until nodes have copied its write to their local files or programs. The count
+/// tells the client whether some of its values have been replaced in the meantime. A key also
+/// counts as replaced if selected nodes are trying out a newer value that is not in the KV store
+/// yet.
 fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let mut keys: SortedSet<&[u8]> = last_changes(&target, tables)

@@ -83,12 +83,12 @@ pub struct Rollout {
     pub by: Authorship,
     /// The number of KV keys that this change writes or deletes.
     pub keys: u64,
-    /// This KV change is delivered to the nodes in steps, and this list has the index at which each
-    /// step so far began.
+    /// The index at which each step of this rollout began, for the steps that have begun so far. A
+    /// rollout tries out a KV change on the nodes that sync the keys to local files or programs,
+    /// and adds more nodes in each step.
     ///
-    /// `plan.steps` lists only the steps that give the new values to selected nodes. One more step
-    /// follows them, and writes the values to the KV store. So this list can be one longer than
-    /// `plan.steps`.
+    /// After the steps in `plan.steps`, one more step writes the values to the KV store. So this
+    /// list can be one longer than `plan.steps`.
     pub begun: Vec<Index>,
     /// When and how the delivery of this KV change to the nodes ended, or `None` while it is still
     /// in progress.
@@ -97,31 +97,32 @@ pub struct Rollout {
     /// turn critical later, they do not make the rollout fail.
     #[serde(skip)]
     pub critical: Arc<SortedSet<(NodeName, CheckId)>>,
-    /// Key writes and deletions, sorted by key. Their meaning depends on the progress of this
-    /// rollout:
+    /// Key writes and deletions, sorted by key. A rollout tries out a KV change on selected nodes
+    /// and then stores it, and the meaning of this list depends on how far it has got:
     ///
-    /// - At first, they are the change itself.
-    /// - After the change is written to the KV store, they are the edits that would undo it.
-    /// - After the rollout has ended, only their key names are kept.
+    /// - At first, the list holds the change that is being tried out.
+    /// - After the change is written to the KV store, the list holds the edits that would undo it.
+    /// - After the rollout has ended, the values are removed. The key names still show which keys
+    ///   it affected.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
-    /// The nodes that have synced, or were told to sync, this rollout's new KV values to their
-    /// local files or programs. The keys are lower-case node names. Each maps to the services that
-    /// the node was running when it was added. Services may read their configuration from the
-    /// synced values, so a service that disappears later may have been broken by them.
+    /// The nodes that were told to sync the new KV values to their local files or programs, by
+    /// lower-case node name. Each maps to the services that the node was running at that time. If
+    /// one of those services disappears, the new values may have broken it, so the KV change is
+    /// stopped.
     ///
-    /// At first, the map has only the nodes that were selected to get the values early. When the
+    /// At first, the map has only the nodes that were selected to try out the values. When the
     /// values are written to the KV store, all other live nodes that sync a changed key are added.
-    /// The map is emptied when the rollout ends.
+    /// The map is emptied when the change has completed or was stopped.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
-    /// The key prefix that a caller must be allowed to read in order to see this rollout's error
-    /// message. `None` if the prefix is unknown.
+    /// If a node fails to load the new KV values of this rollout, the node's error message is
+    /// stored. The message may quote any value under the prefix that the node syncs. A caller must
+    /// therefore be allowed to read the prefix in this field in order to see the message.
     ///
-    /// A rollout has nodes sync new KV values to local files or programs. If that fails on a node,
-    /// the node's error message is stored, and may quote any value that the node syncs. For
-    /// example, if the rollout changes `app/db/` and some node syncs all of `app/`, this is `app/`.
-    /// If no node syncs a wider prefix, this is `self.prefix`.
+    /// For example, if the rollout changes `app/db/` and some node syncs all of `app/`, this is
+    /// `app/`. If no node syncs a wider prefix, this is `self.prefix`. It is `None` for a rollout
+    /// that began before the log format `LEVEL_SAFETY`.
     #[serde(skip)]
     pub scope: Option<Key>,
 }
@@ -139,15 +140,15 @@ pub struct End {
 }
 
 impl Rollout {
-    /// Returns the index at which the new values of this KV change were written to the KV store, or
-    /// `None` if that has not happened. The values are first given to a few nodes as a trial, and
-    /// are written to the store only if the trial succeeds.
+    /// Returns the index at which this rollout wrote its new values to the KV store, or `None` if
+    /// it has not done so. Before that write, only selected nodes get the values, through a
+    /// separate query. The write happens once those nodes have loaded the values without a failure.
     pub fn written(&self) -> Option<Index> {
         self.begun.get(self.plan.steps.len()).copied()
     }
 
-    /// Returns the nodes that `plan` has selected so far to receive the new KV values ahead of
-    /// other nodes.
+    /// A rollout tries out a KV change on selected nodes before writing it to the KV store, and
+    /// adds more nodes in each step. Returns the nodes of all steps that have begun so far.
     pub fn selected(&self) -> impl Iterator<Item = &NodeName> {
         self.plan.steps.iter().take(self.begun.len()).flatten()
     }
@@ -202,8 +203,9 @@ impl Rollout {
     ///
     /// A rollout gives the new values to more nodes in each step, and writes them to the KV store
     /// in its final step. Before the final step, the result has only the nodes that were given the
-    /// values so far. In the final step, it also has all other nodes that keep a local copy of a
-    /// changed key, except those that were already down when the rollout began.
+    /// values so far. In the final step, it also has the other nodes that sync a changed key to a
+    /// local file or program. Those that have been down since before the rollout are left out,
+    /// because the new values cannot be the cause.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
         let mut followers = Vec::new();
         let is_written = self.written().is_some();
@@ -216,9 +218,10 @@ impl Rollout {
 
         for node in pushes.follows.keys() {
             let is_registered = catalog.node(node).is_some();
-            // Skip the nodes that have left the catalog. Also skip those in `self.witnesses`, the
-            // nodes that are recorded as having been sent the new values. The next loop adds all of
-            // those to `followers`.
+            // This loop and the next collect the nodes that must report having loaded a KV change.
+            // The next loop adds every node that is recorded as having been sent the change
+            // (`self.witnesses`), so skip those here to avoid duplicates. Also skip any other node
+            // that has left the catalog, because it will not report.
             if !is_registered || self.witnesses.contains_key(node) {
                 continue;
             }
@@ -234,13 +237,13 @@ impl Rollout {
         followers
     }
 
-    /// Describes what `node` must confirm before this rollout can continue. The result lists the
-    /// key prefixes that the node syncs to local files or programs, limited to those that contain a
-    /// changed key.
+    /// A rollout of new KV values continues only when the affected nodes have reported that they
+    /// use the values. Returns the key prefixes for which `node` must report that. These are the
+    /// prefixes that the node copies to local files or programs, and that contain a changed key.
     ///
-    /// A node that was already sent the new values may have stopped syncing since. With no prefix
-    /// to confirm, it would wrongly count as up to date. For such a node, callers pass the
-    /// rollout's own prefix as `fallback`, which is listed if no other prefix is.
+    /// A node that was sent the new values may have stopped copying keys since. With an empty list,
+    /// it would wrongly count as up to date. For such a node, callers pass the rollout's own prefix
+    /// as `fallback`. That prefix is listed instead, so that the node's missing report is noticed.
     fn follower(
         &self,
         catalog: &CatalogTables,
@@ -329,7 +332,8 @@ pub struct PushTables {
     /// The bulk writes that span several log entries and are still waiting for their last one, by
     /// their random ids.
     pub(super) staged: Table<u64, Staged>,
-    /// The running and the most recently ended rollouts, by id.
+    /// The KV changes that are being tried out on nodes in steps, and the most recent of those that
+    /// have ended. The key is the index at which a change began.
     pub(super) rollouts: Table<Index, Arc<Rollout>>,
     /// The lowest index that a query for rollouts reports. Only a few finished rollouts are kept in
     /// `rollouts`. When one is removed, this field is set to the log index at which that rollout

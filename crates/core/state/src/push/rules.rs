@@ -99,13 +99,12 @@ pub(crate) fn allow_undo_of_last(
     Ok(())
 }
 
-/// Checks whether undoing the KV change `last` must be refused because of `rollout`, a KV change
-/// that was delivered to the nodes in steps. Returns the reason for refusing, or `None` if there is
-/// no objection.
+/// A client wants to undo `last`, the newest change to the keys in `target`. `rollout` is a KV
+/// change that was delivered to the nodes in steps, and reverts itself if it fails. Returns a
+/// reason to refuse the undo if `rollout` has failed in a way that makes the undo harmful:
 ///
-/// The undo is refused only if the rollout has failed, and one of these holds:
-///
-/// - The rollout was already reverted automatically, and the keys have not changed since.
+/// - The rollout has already reverted itself, and the keys have not changed since. The client
+///   probably means to undo the rollout, but would revert a different change.
 /// - The undo would bring back the values that made the rollout fail.
 fn undo_obstacle(
     rollout: &Rollout,
@@ -161,8 +160,9 @@ pub(super) fn undo_reason(rollout_id: Index) -> String {
     format!("{UNDO_REASON_PREFIX}{}", rollout_id.0)
 }
 
-/// Tells rollbacks apart from other changes in the KV history. It is parsed from the reason text
-/// that is stored with each change.
+/// Says whether a write in the KV history was the automatic rollback of a failed KV change. Undoing
+/// such a write would bring the bad values back. The value is parsed from the reason text that is
+/// stored with each write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeReason {
     /// The KV write restored the old values after a rollout (a KV change that is delivered to the
@@ -175,9 +175,9 @@ impl ChangeReason {
     /// Parses the reason text that is stored with a KV write, to find out whether the write rolled
     /// back a failed change. Tribune gives such writes the text from [`undo_reason`].
     ///
-    /// `kv undo` refuses to revert a rollback unless `-index` is given, because that would bring
-    /// the bad values back. A client could attach the same text to an ordinary write, but would
-    /// only cause that refusal for its own write.
+    /// Reverting a rollback would bring the bad values back, so `kv undo` refuses unless the user
+    /// explicitly chooses a version with `-index`. A client could attach the same text to an
+    /// ordinary write. That is harmless: undoing that write would then just require `-index` too.
     fn decode(reason: &str) -> ChangeReason {
         let Some(id) = reason.strip_prefix(UNDO_REASON_PREFIX) else {
             return ChangeReason::Other;

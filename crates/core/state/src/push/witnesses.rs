@@ -25,10 +25,10 @@ pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     let mut nodes: Vec<NodeName> = rollout.selected().cloned().collect();
     let is_final_step = rollout.written().is_some();
     if is_final_step {
-        // The new values have been written to the KV store, so they reach every node that syncs one
-        // of the changed keys. The rollout must therefore watch all of those nodes for failures,
-        // except the ones that are already down. `pushes.follows` lists the key prefixes that each
-        // node syncs.
+        // A KV change has been tried out on selected nodes, and is now in the KV store. From there
+        // it reaches every node that syncs one of the changed keys (`pushes.follows`). If one of
+        // those nodes or its services then disappears, the change may be at fault and must be
+        // reverted. So record all of those nodes, except the ones that are already down.
         let uses_changed_keys = |node: &NodeName| {
             pushes
                 .follows(node)

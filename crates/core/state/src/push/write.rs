@@ -218,9 +218,9 @@ fn try_apply(
             // explanation in `why` may quote a secret KV value, so it may be stored only as the
             // rollout's error message, which ACLs guard strictly.
             //
-            // `by.reason` is the reason that was sent with the command, and could contain the same
-            // text. It is recorded in the KV history, which more callers can read. So both branches
-            // below overwrite it.
+            // Like any write, the command can also carry a comment for the KV history
+            // (`by.reason`), which more callers can read. The sender might have repeated the
+            // explanation there, so both branches below overwrite that comment.
             if let Some(rollout) = find_running(writer.tables, is_named) {
                 by.reason = rules::undo_reason(rollout.id);
                 Ok(stop(writer, rollout, why))
@@ -301,8 +301,9 @@ fn store_part(
         return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
     }
 
-    // Take the buffered parts of this large KV write out of the table, and put them back only on
-    // success. If the new part is refused below, the whole write is thus discarded.
+    // A large KV write arrives in several parts, which wait in `incomplete_pushes`. Take the
+    // earlier parts of this write out, and put them back only if the new part is accepted. A write
+    // that exceeds a size limit below is thus discarded, and does not keep using buffer space.
     let mut push = incomplete_pushes.remove(&id).unwrap_or_default();
     push.prefix = prefix.clone();
     push.wall_ms = tables.system.running_ms();
@@ -331,7 +332,8 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
 
 /// Assembles a large KV write that has arrived in several log entries. Removes the key writes and
 /// deletions that are buffered under `id`, appends `last_edits`, and validates the result. Changes
-/// to keys that a session has locked are left out.
+/// to keys that are in use as locks are dropped without an error, so that the write does not
+/// disturb the programs that hold those locks.
 fn take_edits(
     tables: &mut Tables,
     id: u64,
@@ -498,9 +500,9 @@ fn begin(
         witnesses: Arc::default(),
         scope,
     };
-    // Start the first step of the rollout that was just built. When `advance` writes the keys, it
-    // overwrites its last argument with the rollout's author, so that the KV history names the user
-    // who started the rollout. `by` already is that author, so a temporary clone is enough here.
+    // Start the first step of the rollout. `advance` normally runs for a later log entry, and uses
+    // its last argument to tell its caller whom the KV history should name as the author. Here that
+    // is already `by`, so pass a clone and ignore what `advance` stores in it.
     advance(writer, rollout, &mut by.clone());
     Ok(keys)
 }
@@ -627,8 +629,9 @@ fn evict_oldest_ended(tables: &mut Tables) {
     if ended.len() > ENDED_MAX
         && let Some((ended_at, id)) = ended.iter().min()
     {
-        // Blocking queries on `rollouts` report the newest index in that table, but at least
-        // `floor`. Raise `floor`, so that removing this record cannot lower their index.
+        // Remove the oldest finished rollout. A blocking query for rollouts reports the highest
+        // index among them, and the removal must not lower that index. `floor` is the minimum that
+        // such a query reports, so set it to the index at which the removed rollout ended.
         pushes.floor = *ended_at;
         pushes.rollouts.remove(id);
     }
@@ -648,10 +651,11 @@ fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
             .follows
             .values()
             .flat_map(|prefixes| prefixes.iter());
-        // `scope` is the key prefix that a caller must be allowed to read in order to see the
-        // rollout's error message. A node's message can quote any key that the node watches, so
-        // widen `scope` to the widest watched prefix that contains it. The widest prefix is the
-        // shortest, and `min` finds it because a prefix sorts before its extensions.
+        // If a node fails to load changed KV keys, its error message can quote any value under the
+        // watched prefix that contains those keys. A caller must be allowed to read the prefix
+        // `scope` in order to see that message. So if a watched prefix contains `scope`, widen
+        // `scope` to that prefix. `min` finds the widest one, because a prefix sorts before its
+        // extensions.
         let shortest = watched_prefixes
             .filter(|prefix| scope.0.starts_with(&prefix.0))
             .min();

@@ -60,8 +60,8 @@ pub enum Query {
     Feed(Box<feed::FeedQuery>),
     /// A read of the change history of KV keys, or a preview of what a KV write would change.
     History(Box<history::HistoryQuery>),
-    /// A read of staged rollouts (KV changes that reach the nodes in steps), or of the nodes that
-    /// report which version of the keys they use.
+    /// A read about bulk KV writes, and about the nodes that sync the written keys to local files
+    /// or programs.
     Push(Box<push::PushQuery>),
     /// The definitions of prepared queries.
     Prepared(PreparedRead),
@@ -155,9 +155,9 @@ pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change
     /// unless this index changes too.
     pub answer: Index,
-    /// The index of the last change that should wake a blocking query. It can be lower than
-    /// `self.answer`, because for some queries that index also rises when rows outside the result
-    /// change.
+    /// The index of the last change that should wake a blocking query. It can be lower than the
+    /// index that is reported to the client (the field `answer`). For some queries, the reported
+    /// index also rises when rows outside the result change, which is no reason to wake.
     pub change: Index,
 }
 
@@ -166,10 +166,12 @@ pub struct ReadIndexes {
 pub struct Answer {
     /// The index of the answer, which clients pass to their next blocking query. It is at least 1.
     pub index: Index,
-    /// The index to report for a non-blocking query. It can be lower than `index` for the list of
-    /// services and for checks by state, because Consul's index for those queries ignores changes
-    /// to nodes. This is safe: blocking on a lower index can make a query return early, but cannot
-    /// make it miss a change.
+    /// The index to report if the query did not block. It normally equals `index`.
+    ///
+    /// For the list of services and for checks by state, Consul reports an index that ignores
+    /// changes to nodes, and this field imitates that. Blocking queries use `index` instead,
+    /// because a change to a node can alter the result. A client that later blocks on the lower
+    /// index may get an early reply, but cannot miss a change.
     pub index_without_wait: Index,
     /// The Raft index of the last log entry that had been applied when the answer was read.
     pub at: LogIndex,

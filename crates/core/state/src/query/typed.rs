@@ -177,7 +177,9 @@ queries! { Catalog: Body::Catalog(body) => body;
     all_instances() = Catalog::Dump => CatalogBody::Instances: Vec<Instance>;
     neighbourhood(of: Neighbourhood) = Catalog::Neighbourhood(of)
         => CatalogBody::Instances: Vec<Instance>;
-    // An empty answer, for data that never exists here, such as the services of another cluster.
+    // A query whose result is always empty. It serves requests for data that Tribune does not
+    // support, such as the services of a peered cluster. Those requests still block like any other,
+    // so that clients do not poll in a busy loop.
     nothing() = Catalog::Nothing => CatalogBody::Instances: Vec<Instance>;
     statuses(of: ServiceRead) = Catalog::ServiceStatus(of)
         => CatalogBody::InstanceStatuses: Vec<InstanceStatus>;

@@ -25,8 +25,10 @@ pub enum LineageRow {
     /// How far this datacenter has replicated the writes of other datacenters. `CopyScope` says
     /// which data this is about, such as the keys under one prefix.
     Learned(CopyScope, VersionVector),
-    /// Describes a row that was replicated from another datacenter: its id, the writes that created
-    /// and last changed it, and the local index at which it was stored.
+    /// Describes a row that was replicated from another datacenter. The fields are the row's id,
+    /// its version, and the local index at which it was stored. The version identifies the writes
+    /// that created and last changed the row, by their places in the log of the datacenter that
+    /// made them.
     Version(RowId, RowVersion, Index),
 }
 

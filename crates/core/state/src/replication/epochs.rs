@@ -91,9 +91,9 @@ impl Epochs {
     /// If they were included, a datacenter that fetched the vector before an election would seem to
     /// be missing writes, compared with one that fetched it afterwards.
     pub(super) fn knowledge(&self, last: Index) -> VersionVector {
-        // `self.0` holds only the first index of each range of the log. Compute the last index of
-        // each range too. A range ends just before the next one starts, and the newest range ends
-        // at `last`.
+        // The log is divided into epochs, each of which begins with an election, a restore or a
+        // recovery. `self.0` holds only the first index of each epoch, so compute the last one too.
+        // An epoch ends just before the next one starts, and the newest epoch ends at `last`.
         let end_indexes = self
             .0
             .iter()
@@ -104,12 +104,13 @@ impl Epochs {
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(end_indexes) {
             // The log is divided into epochs, each of which begins with an election, a restore or a
-            // recovery. `vector` maps each epoch's id to its last index, capped at `last`.
+            // recovery. `vector` describes our writes up to the index `last`, by mapping each
+            // epoch's id to its last index.
             //
-            // An epoch that begins after `last` contains none of the requested writes, so it is
-            // normally left out. But always include an epoch that a restore or recovery began
-            // (`begins_era`). Two datacenters recognize each other as related by finding such an id
-            // in both of their vectors, even if nothing has been written under it yet.
+            // An epoch that begins after `last` contains none of those writes, so it is normally
+            // left out. But include it if a restore or recovery began it (`begins_era`). Two
+            // datacenters look for such an id in both of their vectors, to check that one has
+            // replicated from the other before.
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
                 vector.0.insert(start.epoch, end.min(last));
@@ -127,14 +128,17 @@ impl Epochs {
     /// all earlier leaders are merged.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
-            // The list is empty until all servers support tracking writes for replication between
-            // datacenters. `begin_tracking` then adds the first element. Before that, elections
-            // need not be recorded.
+            // `self.0` records the index at which each Raft leader took over, so that other
+            // datacenters can detect writes that were lost at a change of leader. It stays empty
+            // until all servers support this, when `begin_tracking` adds the first element. Until
+            // then, there is nothing to record.
             return;
         };
-        // `self.0` holds the first index of each range of the log, and must stay sorted. A restore
-        // may have added a range between the time when the new leader chose `first_index` and now.
-        // So do not let the leader's range begin before the newest existing range, `present`.
+        // Each election or restore starts a new section of the log with its own id, so that other
+        // datacenters can tell new writes from lost ones. `self.0` holds the first index of each
+        // section, and must stay sorted. A restore may have been applied since the new leader chose
+        // `first_index`. So do not let the leader's section begin before the newest existing one,
+        // `present`.
         self.begin(
             present.era().leader_epoch(random),
             first_index.max(present.index),
@@ -164,18 +168,19 @@ impl Epochs {
         leader_epochs
     }
 
-    /// Saves space by merging `oldest`, the range of the log that one former Raft leader wrote,
-    /// with the ranges that were merged before.
+    /// Shortens this list, which has one element for each Raft leader's section of the log, with an
+    /// id that identifies the leader's writes to other datacenters.
     ///
-    /// The range loses its own random id, and gets the id that is reserved for merged ranges. There
-    /// is one such id for each era, which is the period from one restore or recovery to the next.
+    /// `oldest` is the oldest leader that still has an id of its own. Its section gets the id that
+    /// all older leaders since the last restore or recovery share. Their adjacent sections then
+    /// need only one element.
     fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();
         }
-        // `self.0` holds the id and the first index of each range of the log. The range `oldest`
-        // has just been given a shared id, which the range before it may have too. Join the two
-        // ranges by keeping only the earlier element.
+        // `self.0` holds an id and a first index for each Raft leader's section of the log. To keep
+        // the list short, old leaders all get the same id, as `oldest` just has. If the section
+        // before it has that id too, join the two by keeping only the earlier element.
         self.0.dedup_by_key(|start| start.epoch);
     }
 }

@@ -108,10 +108,11 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    // Look for a row of this command that is replicated from another datacenter, and refuse the
-    // command if there is one. Search all of `copies.streams`, and not only the streams whose rows
-    // are read-only for clients. Replication itself never uses `Adopt`, so refusing it cannot
-    // disturb any stream.
+    // An operator's `Adopt` command writes a secondary datacenter's rows into the datacenter that
+    // owns them. Refuse it if this datacenter only replicates one of those rows.
+    //
+    // Some replicated rows accept ordinary writes, because replication from older versions of
+    // Tribune needs that. Replication never sends `Adopt`, so those rows need no exception here.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
@@ -225,10 +226,11 @@ impl CopiedPrefix<'_> {
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // The keys under `self.prefix` are replicated from another datacenter, so a delete inside
-        // that prefix is allowed only for removing leftover local keys. If `tree` matches no key,
-        // there is no leftover to remove, and the delete is refused like any other write there.
-        // This needs its own test, because `all` returns true for an empty iterator.
+        // The keys under `self.prefix` are replicated from another datacenter, and are read-only. A
+        // client may delete only keys that the other datacenter never had, such as those from
+        // before replication was set up. A recursive delete that matches no key cleans up nothing,
+        // so refuse it like any other write under the prefix. The call to `rows.all` below would
+        // allow it.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

@@ -53,12 +53,12 @@ pub(crate) fn write_entries(
     outcome
 }
 
-/// Records the deletion of an intention that does not exist here. A restore may have removed it
-/// from this datacenter while secondary datacenters still have it. The record makes them delete it
-/// too.
+/// A client has asked to delete an intention that this datacenter does not have. A restore may have
+/// removed the intention while secondary datacenters still have it. This function records the
+/// deletion anyway, so that the secondaries delete the intention too.
 ///
-/// Returns false if the intention does exist here, or if this datacenter replicates its
-/// configuration entries from another one.
+/// Does nothing and returns false if the intention exists. The same holds if this datacenter is
+/// itself a secondary, because only the owner of the intentions announces deletions.
 pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     if is_present(writer, id) || replicates_entries(writer) {
         return false;
@@ -71,10 +71,10 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     // incomplete.
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let recent_changes = &mut copies.lines.of_mut(RowFamily::Entries).log;
-    // `recent_changes` lists only whole configuration entries, so it cannot report the deletion of
-    // a single intention that no entry here contains. Secondary datacenters receive such deletions
-    // only when they fetch all entries. They do that if they have not reached the index `floor`, so
-    // raise `floor` to the current index.
+    // A client has deleted an intention that this datacenter does not have, but that secondary
+    // datacenters may still have. No configuration entry has changed, so the deletion cannot be
+    // listed in `recent_changes`. Secondaries learn of it only when they fetch all entries. They do
+    // that if their last fetch was before the index `floor`, so raise `floor` to the current index.
     recent_changes.floor = writer.index;
     // `last` is the log index of the latest change to configuration entries, and is reported to the
     // datacenters that replicate them. This function has just recorded the deletion of an
@@ -87,9 +87,10 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
 /// Takes each intention that has been created again off the list of recently deleted intentions.
 /// Call this before restoring a backup.
 ///
-/// After a restore, the other datacenters are told once more to delete every intention on that
-/// list. If a recreated intention were still on the list, they would wrongly delete it. The check
-/// cannot wait until after the restore, because the backup may not contain the recreated intention.
+/// A restore announces the deletions on that list again, in case a secondary datacenter has missed
+/// one. It must not repeat a deletion that a client has since reversed, or the secondaries would
+/// lose an intention that is still wanted. This cannot be checked after the restore, because the
+/// backup may be older than the recreated intention.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
     for id in recreated_intentions(writer) {
         Arc::make_mut(&mut writer.tables.copies)

@@ -53,21 +53,24 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// Returns the id that the writes of all old Raft leaders in this era share. An era is the time
-    /// from one restore or recovery of the cluster to the next.
+    /// For replication, a write is identified by its index and by a random id of the Raft leader
+    /// that made it. The index alone is not enough, because a cluster that loses writes reuses
+    /// their indexes.
     ///
-    /// Each leader tags its writes with a random id of its own. To save space, only the ids of
-    /// recent leaders are remembered, and those of older leaders are replaced with the shared id.
+    /// To save space, only the ids of recent leaders are remembered. This returns the single id
+    /// that replaces the ids of all older leaders in this era. An era is the time from one restore
+    /// or recovery to the next.
     pub(super) fn folded_epoch(self) -> u64 {
         let high_bits_all_ones = !ERA_MASK;
         high_bits_all_ones | self.0
     }
 
-    /// Builds the id by which other datacenters identify the writes of a new Raft leader. Its low
-    /// 32 bits are this era, and its high 32 bits come from `random`.
+    /// Builds the id by which other datacenters identify the writes of a new Raft leader. The high
+    /// 32 bits come from `random`. The low 32 bits are `self`, which stays the same until the
+    /// cluster is next restored or recovered.
     ///
-    /// The highest bit is always zero. An id whose high bits are all ones is reserved:
-    /// `folded_epoch` uses it for the merged records of many former leaders.
+    /// The highest bit is always zero, so that the result cannot equal the reserved id from
+    /// `folded_epoch`, whose high bits are all ones.
     pub(super) fn leader_epoch(self, random: u64) -> u64 {
         let without_highest_bit = random >> 1;
         (without_highest_bit & !ERA_MASK) | self.0
@@ -81,14 +84,15 @@ pub struct RowVersion {
     pub created: EpochIndex,
     /// The most recent write to the row.
     pub changed: EpochIndex,
-    /// A random number that a datacenter sets when it rejects a replicated write to this row, and
-    /// keeps its own content. It is zero if that has never happened. Later versions of the row
-    /// inherit it.
+    /// Marks a row that has diverged between datacenters. If two datacenters have made conflicting
+    /// edits to a row, the replicating one may keep its own content until an operator decides. It
+    /// then stores a random number here, which later versions of the row inherit. The number is
+    /// zero if that has never happened.
     ///
-    /// A version vector lists every write that a datacenter has received, even a rejected one. So
-    /// the vector alone would suggest that the kept row is a successor of the rejected write, and
-    /// other datacenters would overwrite their rows with it. A different `branch` tells them that
-    /// the rows conflict instead.
+    /// The datacenter's version vector still includes the write that it has rejected. Other
+    /// datacenters would conclude that the kept row is newer, and would overwrite their rows with
+    /// it. A number that differs from the one in their own row tells them that the two rows
+    /// conflict.
     pub branch: u64,
 }
 
@@ -111,11 +115,12 @@ impl VersionVector {
         if write.epoch == folded_epoch {
             // To save space, a cluster eventually forgets which of its former Raft leaders made
             // which write. That has happened to `write`, so only its index and its era (the period
-            // between two restores or recoveries) are known. Treat it as included if this version
-            // vector has reached that index under any leader of the same era.
+            // between two restores or recoveries) are known. Return true if this version vector has
+            // reached that index under any leader of the same era.
             //
-            // This can wrongly return true if the write was lost and its index was reused. ADR 34
-            // accepts that risk for such old writes.
+            // The result can be wrong if servers were restarted from old disk images, and used the
+            // index again for another write. That risk is accepted for such old writes (see ADR 34
+            // in `docs/adr`).
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
@@ -136,8 +141,9 @@ impl VersionVector {
         self.0.get(&epoch).is_some_and(|last| *last >= index)
     }
 
-    /// Returns the last write that was seen in each epoch, as the epoch's id and a log index. An
-    /// epoch is a stretch of one cluster's log, normally the entries of one Raft leader.
+    /// Returns the entries of this version vector. Each is the id of an epoch, together with the
+    /// highest log index that the vector includes from that epoch. An epoch is the part of one
+    /// cluster's log between two elections, restores or recoveries.
     fn last_writes(&self) -> impl Iterator<Item = EpochIndex> {
         self.0.iter().map(|(epoch, index)| EpochIndex {
             epoch: *epoch,

@@ -39,12 +39,14 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // `created` identifies the write that created the token. Its era is a random id for a period in
-    // one cluster's log, so it shows which datacenter made the write.
+    // Decide whether this datacenter issued the token, and so must revoke it when the auth method
+    // is deleted. `created` identifies the write that created the token. It contains an era, a
+    // random id that a cluster keeps until its next restore or recovery. The era thus shows which
+    // datacenter made the write.
     //
-    // Compare it with the primary's current era first, and only then with this datacenter's own
-    // eras. A secondary that was restored from the primary's backup lists the primary's eras among
-    // its own, and would otherwise take the primary's tokens for its own.
+    // Check for the primary's current era first. A secondary that was restored from the primary's
+    // backup lists the primary's eras among its own, and would otherwise conclude that it had
+    // issued the primary's tokens.
     let acl_replication = copies.streams.get(&CopyScope::Access);
     let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
     if position_in_primary.is_some_and(|position| position.era() == created.era()) {
@@ -142,10 +144,10 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
     accessors
 }
 
-/// When an auth method is deleted, that is normally recorded, so that other datacenters revoke the
-/// method's tokens too. Returns true if the cluster cannot do this yet. That is the case while its
-/// log format is older than `LEVEL_EXPIRY`, or before the tables for replication between
-/// datacenters are initialized.
+/// When an auth method is deleted, the deletion is normally recorded in the tables for replication,
+/// so that other datacenters revoke the method's tokens too. Returns true if no such record can be
+/// written yet. That is the case while the log format is older than `LEVEL_EXPIRY`, or before those
+/// tables are initialized.
 fn ignores_deleted_methods(writer: &Writer<'_>) -> bool {
     writer.tables.system.level < LEVEL_EXPIRY || !writer.tables.copies.has_begun()
 }
@@ -167,11 +169,11 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
 /// secondary datacenter into the primary. It does nothing unless `row` is a global token from a
 /// login with an auth method.
 ///
-/// When a datacenter deletes an auth method, it revokes only the tokens that were first written in
-/// that datacenter. The primary has just written `row`, so the datacenter of the real login would
-/// not recognize the token any more. This function therefore records the token's origin as unknown.
-/// Deleting an auth method of that name in any datacenter then revokes the token, which is safer
-/// than never revoking it.
+/// When a datacenter deletes an auth method, it revokes only the tokens that it has issued. The
+/// copied token looks as if the primary had issued it, so the datacenter in which the user logged
+/// in would never revoke it. This function therefore records the issuer as unknown. Deleting an
+/// auth method of that name in any datacenter then revokes the token, which is safer than never
+/// revoking it.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -185,8 +187,9 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
             index,
         },
         changed: copies.own_write(RowFamily::Access, index),
-        // A nonzero `branch` tells other datacenters that this row was kept in spite of a
-        // conflicting write. That is not the case here, so use 0.
+        // A nonzero `branch` would tell other datacenters that this row has diverged from theirs,
+        // and must not overwrite it. An operator has just resolved the conflict by choosing this
+        // row, so use 0.
         branch: 0,
     };
     copies.versions.insert(row.id(), (version, index));
@@ -213,10 +216,11 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
-            // Store the token's version, which names the datacenter that issued it, together with a
-            // log index. `with_version` takes a row whose create or modify index is above that
-            // index to have been rewritten locally, and then disregards the stored version. So use
-            // the higher of the restored token's two indexes.
+            // The backup did not record which datacenter issued this token, so store that in
+            // `copies.versions`. The record includes the index at which it was stored. If the token
+            // has a higher create or modify index, `with_version` concludes that the token was
+            // rewritten since, and disregards the record. To prevent that, use the higher of the
+            // token's two indexes.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

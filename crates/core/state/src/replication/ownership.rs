@@ -53,15 +53,17 @@ pub struct Claim {
     /// A datacenter that has no replication token configured looks up this token's secret in its
     /// own ACL tables, and replicates with that.
     pub token: Option<String>,
-    /// Proof that this announcement is genuine. Each element is a hash of the announcement together
-    /// with the secret of one ACL token that the new primary knows. Another datacenter accepts the
-    /// announcement if it can compute one of these hashes from its own replication token, or from a
-    /// token with `acl:write`.
+    /// Proof that this announcement of a new primary datacenter is genuine. Each element is a hash
+    /// of the announcement together with the secret of one ACL token that the new primary knows.
+    /// Another datacenter accepts the announcement if it can compute one of these hashes from its
+    /// own replication token, or from a token with `acl:write`.
     pub proofs: BTreeSet<SecretProof>,
 }
 
 /// A hash that a datacenter sends when it announces that it has become the primary. It proves that
-/// the datacenter knows the secret of an ACL token, without revealing the secret.
+/// the sender knows the secret of an ACL token, without revealing the secret. A receiver trusts the
+/// announcement if the token is its own replication token or has `acl:write`, because an outsider
+/// would not know such a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretProof([u8; 32]);

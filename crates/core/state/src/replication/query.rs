@@ -12,9 +12,10 @@ use super::{CopyScope, EpochIndex, Era, IntentionId, Lineage, RowId, VersionedRo
 use crate::history::KeyOrPrefix;
 use crate::{Key, Topic};
 
-/// The KV prefix under which replication stores its own bookkeeping: the id of the cluster from
-/// which each replicated prefix comes. This is used only for compatibility with older versions of
-/// Tribune, which do not track which writes each datacenter has seen.
+/// The KV prefix under which replication stores the id of the cluster from which each replicated
+/// prefix comes. If the id changes, the source datacenter has been replaced by another cluster,
+/// whose keys must not overwrite the local ones. Only replication with older versions of Tribune
+/// needs this, because newer versions detect a replaced cluster from their version vectors.
 pub const KEY_ORIGINS: &str = "tribune/kv-replication/";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
@@ -103,16 +104,17 @@ pub struct SourceChanges {
     /// The rows that were deleted recently in the answering datacenter, each with the write that
     /// deleted it.
     ///
-    /// A row is listed even if it did not exist there when a client asked to delete it. The
-    /// datacenter that receives this reply may still have that row, and must delete it.
+    /// The answering datacenter may have lost a row in a restore, while the receiver of this reply
+    /// still has it. If a client then deletes that row, the row is listed here all the same, so
+    /// that the receiver deletes it too.
     pub deleted: Vec<(RowId, EpochIndex)>,
     /// The intentions that were recently deleted in the answering datacenter, each with the write
-    /// that deleted it. This list is filled only if `is_complete` is true.
+    /// that deleted it. Only a reply that contains all rows (`is_complete`) has this list.
     ///
-    /// The changed rows alone cannot report every deletion. For example, the answering datacenter
-    /// may have lost an intention in a restore, while the receiver still has it. If a client then
-    /// deletes that intention, no row changes in the answering datacenter, and the receiver learns
-    /// of the deletion only from this list.
+    /// The rows alone cannot report every deletion. For example, the answering datacenter may have
+    /// lost an intention in a restore, while the receiver still has it. If a client then deletes
+    /// that intention, no row changes. The answering datacenter then sends all rows, and the
+    /// receiver learns of the deletion from this list.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     /// The keys and prefixes whose old values were recently purged, each with the purging write.
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,

@@ -38,9 +38,10 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &CopyQuery) -> Result<()
 /// the index to report, and the reply. The reply is `Body::Copies(None)` until all servers of this
 /// cluster support this query.
 ///
-/// A blocking query returns only when the reported index is above the one that the caller sent in
-/// `query.after`. So if anything has changed, this always reports a higher index than that. It does
-/// so even if this cluster's real index is lower, for example because the cluster has lost writes.
+/// The returned index only decides whether the query stops blocking. If there is news for the other
+/// datacenter, the index is above the one in `query.after`, even if lost writes have made this
+/// cluster's real index lower. That does no harm, because the other datacenter continues from the
+/// position inside the reply.
 pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) -> (Index, Body) {
     let asked_index = query.after.map_or(Index(0), |after| after.index);
     let next_index = Index(asked_index.0.saturating_add(1));
@@ -54,9 +55,10 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     // replicated. If this cluster has lost that write, or was restored after it, ignore
     // `query.after` and send all rows.
     let after = query.after.filter(|after| epochs.continues_from(*after));
-    // Another server may have given the asking datacenter newer data than this server has applied
-    // yet. In that case, the blocking query must keep waiting. A reply with older rows does no
-    // harm, because the asking datacenter ignores the writes that its lineage already has.
+    // Another server of this cluster may have sent the asking datacenter writes that this server
+    // has not applied yet. This server then has nothing new to send, so the blocking query keeps
+    // waiting. If the query times out, its reply has older rows. That does no harm, because the
+    // asking datacenter ignores writes that it has already seen.
     let is_behind = after.is_some_and(|after| after.index > head.position.index);
     // `None` means that the changes cannot be listed: the position is unusable, lies ahead of this
     // server, or is older than the remembered changes. The reply then falls back to all rows.
@@ -71,10 +73,10 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         _ => true,
     };
     // Another datacenter is running a blocking query to replicate rows from this server. The query
-    // returns as soon as `index` is above `asked_index`. If that datacenter already has newer data
-    // than this server (`is_behind`), this server has nothing useful to send yet. So report
-    // `asked_index`, which keeps the query waiting until this server catches up or the wait times
-    // out.
+    // returns as soon as `index` is above `asked_index`, so report a higher index if there is news.
+    // The exception is a lagging server (`is_behind`): another server of this cluster has already
+    // sent newer data. Reporting `asked_index` then keeps the query waiting until this server
+    // catches up.
     let index = if has_news && !is_behind {
         head.position.index.max(next_index)
     } else {
@@ -129,10 +131,11 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     // Tell the datacenter that replicates from this one the index of our latest write. Use the last
     // write to the requested kind of rows, and not the last log entry.
     //
-    // Datacenters identify a write by its index and by a random id of the Raft leader that made it.
-    // A new leader first appends an empty entry, and announces its id only in a later entry. Until
-    // then, the empty entry appears to belong to the previous leader. Reporting it could therefore
-    // give one index two different ids.
+    // The last log entry could be the empty entry of a new Raft leader. Datacenters identify a
+    // write by its index and by a random id of its leader, because lost writes can cause an index
+    // to be reused. An empty entry cannot hold that id, so it appears to belong to the previous
+    // leader until a later entry records the id. We could thus report the same index under two
+    // different ids.
     let last_write = match family {
         // Find the index of the latest write to KV keys. `line.log.last` is raised only by events
         // such as a restore, and not by ordinary KV writes, so also take the index of the KV table.
@@ -148,7 +151,8 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let position_index = match family {
         // The asking datacenter will send this index back, to get the keys that have changed since.
         // Those are looked up in a buffer that holds only the most recent changes. So report the
-        // newest log index, because an older one might soon fall out of that buffer.
+        // newest log index. The index of the last KV write may be much older, and might soon fall
+        // out of that buffer.
         RowFamily::Keys => view.index(),
         // A datacenter that replicates ACL objects or configuration entries waits in a blocking
         // query until this index increases. The newest log index would wake that query on every
@@ -231,9 +235,10 @@ fn has_position_moved(
             // send it a newer position each time half of the buffer has been overwritten. `turned`
             // is the index at which that last happened.
             let subscribers_woken_at = view.journal().turned;
-            // A datacenter that is waiting for changed keys must also be woken when our replication
-            // setup changes. `reconciled_at` is the index at which this datacenter last changed
-            // which datacenter it regards as the primary, or which data it replicates from others.
+            // Each reply also names the datacenters from which we replicate in turn. So a
+            // datacenter that is waiting for changed keys needs a new reply when our replication
+            // setup changes. `reconciled_at` is the index at which we last changed which datacenter
+            // we regard as the primary, or which data we replicate from others.
             let replication_changed_at = view.copies().reconciled_at;
             subscribers_woken_at.max(replication_changed_at) > since.index
         }
@@ -294,12 +299,12 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
 
 /// Adds all rows in `scope` to the reply `changes`, along with the recent deletions.
 ///
-/// Tribune keeps a history of the old values of KV keys. An operator can erase that history, or
-/// disable it for a prefix. If `scope` is a KV prefix, the reply also lists what was erased, and
-/// where the history is disabled.
+/// Tribune keeps a history of the old values of KV keys. An operator can erase that history or
+/// disable it for a prefix, and the replicating datacenter must do the same. So if `scope` is a KV
+/// prefix, the reply also says what was erased, and where the history is disabled.
 ///
-/// Replies that contain only the changed rows do not need these two lists. After an operator erases
-/// or disables history, the next reply always contains all rows.
+/// A reply with only the changed rows does not need that information. After an operator erases or
+/// disables history, the next reply always contains all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;
@@ -333,9 +338,10 @@ fn add_purges(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(RowFamily::Keys);
     for (target, index) in view.copies().purges.iter() {
         if target.overlaps(prefix) {
-            // The old values under `target` were erased, but the reply covers only the keys under
-            // `prefix`. So report the narrower of the two. One of them starts with the other, as
-            // `a/b/` starts with `a/`, so the narrower one sorts last and `max` returns it.
+            // An operator has erased the old values under `target`, and the datacenter that
+            // replicates `prefix` from us must erase them too. It must not touch its keys outside
+            // `prefix`, so send it the narrower of the two prefixes. That one sorts last, as `a/b/`
+            // sorts after `a/`, so `max` returns it.
             let key = prefix.max(&target.key).clone();
             let write = line.epochs.write_at(*index);
             changes.purges.push((KeyOrPrefix { key, ..*target }, write));

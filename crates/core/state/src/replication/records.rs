@@ -86,9 +86,11 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
             .rows
             .after(BEFORE_FIRST_INDEX)
             .map(|(index, id)| CopyRecord::Changed(id.clone(), *index));
-        // Write the `CopyRecord::Log` record after the `CopyRecord::Changed` records. When the
-        // snapshot is loaded, each `Changed` record can increase the indexes `log.floor` and
-        // `log.last` as a side effect. The `Log` record then resets both to their saved values.
+        // `log` lists the recently changed rows, and the snapshot gets a `Changed` record for each.
+        // It also has two indexes: `last` is that of the latest write, and `floor` is the one after
+        // which the list is complete. Loading a `Changed` record adds the row like a new write,
+        // which can raise both indexes. So save the indexes in a final `Log` record, which sets
+        // them back to their correct values.
         changed.chain([CopyRecord::Log {
             family,
             floor: log.floor,

@@ -90,9 +90,10 @@ pub(crate) fn restore(
         }
     }
     if family == RowFamily::Access {
-        // Deleting an auth method revokes only the tokens that this datacenter has issued, so the
-        // issuer of each token must be known. The backup may not record the issuers. In that case,
-        // take them from the state before the restore.
+        // The restore has just replaced our record of which datacenter issued each token, but the
+        // backup may lack that information. It is needed because deleting an auth method revokes
+        // only the tokens that this datacenter has issued. So fill in missing issuers from the
+        // state before the restore.
         logins::keep_issuers(writer, &versions_before);
     }
 
@@ -116,9 +117,9 @@ pub(crate) fn restore(
     writer.events.push(Event::Copies);
 }
 
-/// After a restore, tells the secondary datacenters once more about each revoked token, unless the
-/// backup has brought that token back. Otherwise, a secondary that has missed the revocation would
-/// keep the token.
+/// A restore empties the list of recent changes from which secondary datacenters learn of revoked
+/// tokens. A secondary that had not yet fetched a revocation would keep the token. So this adds
+/// each revoked token to the list again, unless the backup has brought that token back.
 fn repeat_revocations(writer: &mut Writer<'_>) {
     let copies = &writer.tables.copies;
     let still_revoked: Vec<_> = copies

@@ -196,16 +196,17 @@ pub struct IntentionId {
     pub peer: String,
 }
 
-/// Records when an intention was deleted.
+/// Records when an intention was deleted. Replication merges the intentions of two datacenters if
+/// both have edited the same configuration entry. This record keeps the merge from bringing a
+/// deleted intention back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// True if the deletion counts as a write of this datacenter, made at `index`. False if it was
-    /// replicated from another datacenter, in which case the exact write is not recorded.
-    /// `has_unseen_deletion` needs the distinction to find out whether another datacenter has
-    /// already seen the deletion.
+    /// True if the deletion is identified by this datacenter's own log entry at `index`.
+    /// `has_unseen_deletion` can then check whether another datacenter has seen exactly that entry.
+    /// This is the case for local deletions. It is also the case after replicating from a cluster
+    /// that shares no history with ours, because we do not track that cluster's writes.
     ///
-    /// A deletion that was replicated from an unrelated cluster also counts as our own, because we
-    /// do not track the writes of unrelated clusters.
+    /// False for all other replicated deletions, for which the exact write is not recorded.
     pub is_own: bool,
 }

@@ -34,10 +34,12 @@ pub struct CopyTables {
     /// kind of data, it holds two lists:
     ///
     /// - The rows that changed recently, so that only those rows have to be sent.
-    /// - The log indexes of elections, restores and recoveries. Writes can be lost at those points,
-    ///   and other datacenters use the list to detect a loss.
+    /// - The index of each election, restore or recovery, with a random id for the writes that
+    ///   follow it. If the cluster loses writes and reuses their indexes, as after a restart from
+    ///   old disk images, the ids let other datacenters tell the new writes from the lost ones.
     pub(super) lines: Lines,
-    /// Summarizes which writes this datacenter has seen through replication from other datacenters.
+    /// Version vectors of the writes that this datacenter has replicated from other datacenters.
+    /// Replication uses them to tell whether an incoming row is new or has been seen before.
     pub(super) learned: Lineage,
     /// For each row that was replicated from another datacenter, the version that it had there and
     /// the local index at which it was stored. A row with a higher modify index has since been
@@ -67,10 +69,9 @@ pub struct CopyTables {
     /// Which datacenter is the primary. If an operator has promoted a datacenter to primary, this
     /// includes the details of that promotion.
     pub(super) ownership: Option<Ownership>,
-    /// The `primary_datacenter` setting that each server has reported, by Raft id. A server without
-    /// an entry is assumed to have the value that the cluster already uses,
-    /// `Ownership::configured`. So a server adds an entry only when its own setting differs from
-    /// that value.
+    /// The `primary_datacenter` setting that each server has reported, by Raft id. A changed
+    /// setting takes effect once a majority of the servers report it. A server without an entry is
+    /// assumed to have the value that is already in effect, `Ownership::configured`.
     pub(super) configured: SortedMap<u64, String>,
     /// The index at which the replication setup last changed. The setup says which datacenter is
     /// the primary, and what this datacenter replicates from where.
@@ -90,9 +91,9 @@ pub(super) struct Lines {
 /// What other datacenters need to know in order to replicate this datacenter's own writes to one
 /// kind of data, such as ACL objects.
 ///
-/// `epochs` divides the Raft log into ranges with random ids, starting a new range at each
-/// election, restore or recovery. `log` is not the Raft log, but a list of the rows that changed
-/// recently.
+/// `log` lists the rows that changed recently, so that only those have to be sent. `epochs` holds a
+/// random id for the writes after each election, restore or recovery. If the cluster loses writes
+/// and reuses their indexes, the ids let other datacenters tell the new writes from the lost ones.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line {
     pub epochs: Epochs,
@@ -201,9 +202,8 @@ pub enum RowChange {
     /// Stores a row that this datacenter has computed itself, for example by merging a local and a
     /// replicated row.
     ///
-    /// The `RowVersion` identifies the writes that created and last changed the row. No earlier
-    /// write has produced the computed content, so the log entry that stores the row replaces the
-    /// given value as the last change.
+    /// The content is new, so it counts as a write of this datacenter. The `changed` field of the
+    /// `RowVersion` is therefore ignored, and is set to the log entry that stores the row.
     Merge(CopiedRow, RowVersion),
     Delete(RowId),
     /// Leaves the content of a row as it is, and only updates the record of which writes created
@@ -220,9 +220,10 @@ impl CopyTables {
     /// True once the cluster tracks which writes it has made and which it has replicated from other
     /// datacenters. Tracking starts when all its servers support it.
     pub fn has_begun(&self) -> bool {
-        // When tracking starts, the Raft log so far is given an id, which is stored as the first
-        // element of `epochs`. That happens for keys, ACL objects and configuration entries at the
-        // same time, so it is enough to look at the list for keys.
+        // Tracking writes for replication begins with giving the existing Raft log an id, which
+        // becomes the first element of `epochs`. So tracking has begun if that list is not empty.
+        // Keys, ACL objects and configuration entries each have such a list, and all three are
+        // started together.
         let Epochs(epochs) = &self.lines.of(RowFamily::Keys).epochs;
         !epochs.is_empty()
     }
@@ -294,13 +295,15 @@ impl CopyTables {
             .ownership()
             .is_some_and(|ownership| ownership.claim.is_some());
         let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
-        // Returning `Some` makes the replicated rows read-only. That would block replication from
-        // an older version of Tribune, which stores rows with ordinary writes. So do it only if the
-        // source is known to run a recent version. There are two signs of that:
+        // Returning the `stream` makes its replicated rows read-only. That would block replication
+        // from an older version of Tribune, which stores rows with ordinary writes. So return it
+        // only if the source datacenter is known to run a recent version. There are two signs of
+        // that:
         //
         // - The source has sent version vectors (`has_learned`), which older versions never do.
-        // - An operator has promoted a datacenter to primary, which older versions do not support.
-        //   This says nothing about KV keys, because they can be replicated from any datacenter.
+        // - The source is the primary, and an operator has used the command that promotes a new
+        //   primary, which older versions lack. This sign is not used for KV keys, because their
+        //   source need not be the primary.
         if is_guarded_by_promotion || self.has_learned(scope) {
             Some(stream)
         } else {
@@ -335,11 +338,13 @@ impl CopyTables {
     /// Returns the ids of the stretches of this datacenter's log from `index` on, newest first.
     /// Each election, restore or recovery begins a new stretch, called an epoch.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // Keys, ACL objects and configuration entries each have their own list of epochs (stretches
-        // of the log). Every election, recovery and full restore adds an epoch to all three, so the
-        // list for keys can stand for the whole log. It misses only a restore of the ACL objects
-        // alone. That is harmless, because the caller streams changes to agents, and never streams
-        // ACL objects.
+        // An epoch is the part of the log between two elections, restores or recoveries. The caller
+        // streams changes to client agents, and uses the epochs to detect that an agent has seen
+        // writes that were later lost.
+        //
+        // Keys, ACL objects and configuration entries each have their own list of epochs. The list
+        // for keys is enough here. It misses only a restore of the ACL objects alone, and those are
+        // never streamed to agents.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -359,9 +364,9 @@ impl CopyTables {
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
-            // A nonzero `branch` marks a row that was kept in spite of a conflicting replicated
-            // write. Start without that mark. If the row has one, it is copied from `self.versions`
-            // below.
+            // A nonzero `branch` warns other datacenters that this row has diverged from theirs, so
+            // that they do not overwrite their row with it. Start without that warning. If the row
+            // has one, it is copied from `self.versions` below.
             branch: 0,
         };
         if let Some((source_version, copied_at)) = self.versions.get(&id) {
@@ -383,19 +388,25 @@ impl CopyTables {
         self.deleted_intentions.contains_key(id)
     }
 
-    /// True if the intention was deleted here, and the datacenter from which we replicate may not
-    /// know that yet. `source` holds that datacenter's version vectors.
+    /// True if this datacenter has deleted the intention, and the datacenter from which we
+    /// replicate may not have seen that deletion. For example, we may have deleted it while we were
+    /// still the primary. The other datacenter's copy of the intention is then outdated, and must
+    /// not be brought back here.
+    ///
+    /// `source` holds version vectors of the writes that the other datacenter has seen.
     pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
         self.deleted_intentions.get(id).is_some_and(|deletion| {
             if deletion.is_own {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
-                // Return true if the datacenter that we replicate from may not have seen this
-                // deletion. We received the deletion through replication, and did not record which
-                // write made it. It could be any of the writes that we have replicated
-                // (`self.learned`). So return true unless that datacenter's version vectors
-                // (`source`) include all of those writes.
+                // We received this deletion through replication, but possibly from a former
+                // primary. The datacenter that we replicate from today may not have seen it, and
+                // its copy of the intention must then be ignored.
+                //
+                // We did not record which write made the deletion, so it could be any of the writes
+                // that we have replicated (`self.learned`). Count the deletion as unseen unless
+                // that datacenter's version vectors (`source`) include all of them.
                 !source.covers(&self.learned.within(&CopyScope::Entries))
             }
         })

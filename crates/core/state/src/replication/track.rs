@@ -79,12 +79,12 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     }
 }
 
-/// Starts to record this datacenter's writes for replication to other datacenters, once all servers
-/// support that.
+/// Starts to record which rows this datacenter changes, so that other datacenters can replicate
+/// them. Does nothing until all servers support that.
 ///
-/// For replication, the log is divided into consecutive ranges called epochs, and a write is
-/// identified by its epoch's id and its index. This function creates the first epoch, which covers
-/// all writes so far. Its id is derived from the cluster id.
+/// A cluster that loses writes reuses their indexes. So other datacenters identify a write by its
+/// index and by an epoch id, which changes with each election, restore or recovery. This function
+/// creates the first epoch, which covers all writes so far.
 fn begin_tracking(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
@@ -150,8 +150,9 @@ fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index
 /// Records a local change of a row for replication. Returns true if the caller must wake the
 /// blocking queries of the datacenters that replicate from this one.
 ///
-/// That is needed only for the first change in each Raft entry. It is never needed for keys,
-/// because the ordinary KV events already wake those queries.
+/// Waking them once per Raft entry is enough, so the result is true only for the first row that an
+/// entry changes. It is always false for KV keys, because every KV write wakes those queries
+/// anyway.
 fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
     let is_copied = stream.is_some();
@@ -166,17 +167,16 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
     // One Raft entry can change many rows, but the datacenters that replicate from us need to be
-    // woken only once, for the first row.
-    //
-    // `log` is the list of recent changes that those datacenters fetch. Recording a row below sets
-    // one of its two index fields, `floor` or `last`, to the `index` of the Raft entry. So if
-    // neither field has that value yet, this is the entry's first row.
+    // woken only once, for the first row. For each row, the code below sets either `log.floor` or
+    // `log.last` to `index`, the index of the Raft entry. So if neither has that value yet, this is
+    // the entry's first row.
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
         // A row that we replicate from another datacenter was changed locally. `log` lists the
         // recent changes to the rows that this datacenter owns, so this row does not belong in it.
-        // But a third datacenter that replicates from us must still see the change. Raising `floor`
-        // makes it fetch all rows again.
+        // But a third datacenter that replicates from us must still see the change. `floor` is the
+        // index after which the list is complete. A datacenter whose last fetch was before `floor`
+        // cannot use the list, and fetches all rows instead.
         log.floor = index;
     } else {
         // Add the row to the list of recent changes, which other datacenters fetch. Normally, only

@@ -109,7 +109,7 @@ pub struct PlanPart {
 pub enum PartEnd {
     /// The changes in this log entry do not take effect yet. They are part of an atomic update from
     /// another datacenter that is too large for one entry. They are buffered until a later entry of
-    /// the same update ends with `PartEnd::Apply` or `PartEnd::Finish`.
+    /// the same update has one of the other two variants.
     Hold,
     /// The replicated changes in this log entry take effect, together with any changes that earlier
     /// entries have buffered with `PartEnd::Hold`. More entries of the same update will follow.
@@ -258,11 +258,11 @@ fn remove_outdated_streams(
                 continue;
             }
             Some(_) => {}
-            // This datacenter stops replicating the rows in `scope` from another one, and becomes
-            // their owner. Some rows may have been edited here in the meantime, for example by an
-            // operator who resolved a conflict. Edits of replicated rows need not advance
-            // `log.last`, the index that we report to other datacenters as our latest write.
-            // Advance it here, so that the report covers those edits.
+            // This datacenter stops replicating the rows in `scope`, and becomes their owner. Other
+            // datacenters will replicate from us, and the version vector that we send them covers
+            // our own writes only up to the index `log.last`. Local edits of replicated rows, such
+            // as an operator's resolution of a conflict, may not have advanced that index. Advance
+            // it here, so that the vector includes every write that our rows contain.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -409,24 +409,25 @@ fn apply_changes<'a>(
 /// datacenter's, by setting `has_acl_copies`. That flag disables ACL bootstrapping here, among
 /// other effects.
 ///
-/// `learned` holds the primary's version vectors. It is `None` in two cases, and in both the local
-/// tables are not yet a complete replica:
+/// `learned` holds the primary's version vectors, which arrive with a complete update. It is `None`
+/// in two cases, and in both the local tables are not yet a complete replica:
 ///
 /// - An update from the primary spans several log entries, and the last one has not been applied
 ///   yet.
-/// - The primary is an unrelated cluster, so replication does not take over its ACL objects.
+/// - The primary shares no history with this datacenter, for example because it was rebuilt from
+///   scratch. Replication then does not take over its ACL objects.
 fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool {
     let Some(learned) = learned else {
         return false;
     };
-    // `has_acl_copies` records that this datacenter has replicated the primary's ACL objects. Do
-    // not allow it to be set if the primary sent empty version vectors (`learned`). The flag
-    // without any stored vectors is the state that older versions of Tribune leave behind.
-    // Replication would then assume that all local ACL objects came from the primary, even those
-    // that were created here.
+    // `has_acl_copies` records that this datacenter has replicated the primary's ACL objects. Older
+    // versions of Tribune set that flag without storing version vectors. To upgrade from them,
+    // replication takes a flag without vectors to mean that all local ACL objects came from the
+    // primary. So do not set the flag while `learned`, the primary's vectors, is empty. Objects
+    // that were created here would be mistaken for replicas.
     //
-    // Until the cluster has upgraded to the log format `LEVEL_DELETIONS`, keep the behaviour of
-    // older versions, which set the flag regardless.
+    // Servers that predate the log format `LEVEL_DELETIONS` lack this check. All servers must apply
+    // an entry in the same way, so skip the check until the cluster has upgraded.
     !learned.is_empty() || writer.tables.system.level < LEVEL_DELETIONS
 }
 
@@ -484,8 +485,10 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         RowChange::Merge(row, version) => {
             put(writer, row);
             // `row` was computed in this datacenter, by merging a local and a replicated row.
-            // `version.changed` names an earlier write, which did not produce this content. So
-            // replace it with the current log entry.
+            // `version.changed` identifies the write that last changed a row, and still names a
+            // write from before the merge. A datacenter that has seen that write would not
+            // recognise the merged content as new. So record the current log entry as the last
+            // change.
             let changed = writer.tables.copies.own_write(row.id().family(), index);
             let merged = RowVersion {
                 changed,
@@ -580,18 +583,21 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    // This write may delete intentions. Each deletion is recorded, so that we can later tell
-    // whether another datacenter has seen it. Decide whether to record the deletions as this
-    // datacenter's own writes.
+    // This write of configuration entries may delete intentions. Each deletion is recorded, so that
+    // we can later tell whether another datacenter has seen it. `counts_as_own` selects how: by
+    // looking for our own log entry in that datacenter's version vectors, or by looking for the
+    // writes that we have replicated.
     //
-    // A replicated deletion normally is not our own, and is tracked through the version vectors of
-    // the datacenter that it came from. But we store no vectors for an unrelated cluster
-    // (`is_foreign`). The only thing that can identify its deletions is our own log entry, so they
-    // count as our own.
+    // A replicated deletion normally uses the second way. But the datacenter that we replicate from
+    // may share no history with us (`is_foreign`), for example after being rebuilt. We do not track
+    // its writes then, so only our own log entry can identify the deletion.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
     let counts_as_own = match stream {
         Some(stream) => stream.is_foreign,
-        // This datacenter owns its entries, so the write comes from `adopt` and is a local one.
+        // This datacenter does not replicate configuration entries. So this is a local write, in
+        // which an operator resolves a conflict by taking over a secondary's entry. Older versions
+        // of Tribune do not count its deletions as local, and all servers must agree. So count them
+        // only from the log format `LEVEL_ADOPTED_DELETIONS` on.
         None => writer.tables.system.level >= LEVEL_ADOPTED_DELETIONS,
     };
     super::write_entries(

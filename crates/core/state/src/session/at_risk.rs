@@ -16,12 +16,12 @@ pub struct SessionRisk {
     /// node's name or id, deletes the node or one of its services or checks, or sets one of its
     /// checks to critical.
     pub sessions: Vec<SessionId>,
-    /// True if the write contains a node id that is not in the catalog yet. In that case, the write
-    /// may end more sessions than the field `sessions` lists.
+    /// True if the command that `at_risk` has examined registers a node with an id that is not in
+    /// the catalog yet. The command may then end more sessions than the field `sessions` lists.
     ///
-    /// The reason is that other writes may be waiting ahead of this one in the Raft log. One of
-    /// them could assign the id to some node. This write would then rename that node, and renaming
-    /// a node ends its sessions.
+    /// An earlier write that is still waiting in the Raft log could give that id to a node with
+    /// another name. Registering an existing id under a new name renames the node, and that ends
+    /// the node's sessions.
     pub has_unknown_node_id: bool,
 }
 

@@ -147,7 +147,9 @@ impl Restore {
 pub struct AppliedEntry {
     /// The result to return to whoever proposed the entry.
     pub outcome: Outcome,
-    /// The index that clients see for this entry: its Raft index plus the offset `index_base`.
+    /// The index that clients see for this entry: its Raft index plus an offset. Restoring a backup
+    /// raises the offset (`index_base`), so that later writes get higher indexes than the restored
+    /// rows have.
     pub index: Index,
     /// The changes that the entry made.
     pub events: Vec<Event>,
@@ -334,10 +336,10 @@ impl Store {
 
     /// Moves past a log entry without a command, such as the first entry of a new leader.
     ///
-    /// The state measures the age of its data by adding up the differences between the timestamps
-    /// of consecutive commands. This function makes it ignore the difference between the previous
-    /// command and the next one. Those two commands may have been stamped by different leaders,
-    /// whose clocks may disagree.
+    /// The state expires old data by measuring its age, which it does by adding up the differences
+    /// between the timestamps of consecutive commands. An entry without a command may mark a change
+    /// of leader, and the new leader's clock may disagree with the old one's. So the time between
+    /// the previous command and the next one is not counted.
     pub fn skip(&mut self, at: LogIndex) {
         assert!(at > self.at, "entries are applied in order, each once");
         self.begin_journal();
@@ -462,30 +464,29 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // This cluster measures the age of old KV values with `age_clock`, which notes how long the
-        // cluster had been running at various log indexes. A lower index then always means an older
-        // value, even if the wall clock has jumped. So sort the KV history by index instead of by
-        // date, in order to drop the oldest values first.
+        // The KV history drops its oldest values first. Older log formats find those values by
+        // their dates, which are misleading if the wall clock has jumped. Once the cluster has
+        // upgraded to a format with an `age_clock`, it goes by their log indexes instead.
         //
-        // The history is normally sorted that way already. It is not if this log entry has just
-        // enabled the clock, or has restored a backup whose history is sorted by date.
+        // The history is normally sorted by index already. It is not if the command that was just
+        // applied made that upgrade, or restored a backup whose history is sorted by date.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {
         let index_and_time = (*index, tables.system.stamp_ms);
-        // The KV history can show that a key was deleted because its session ended. It does so only
-        // for the three kinds of commands below. Older versions of Tribune did not record this, and
-        // all servers must store the same history. So `has_lock_rule` enables it only once the
-        // cluster has upgraded.
+        // If a key was deleted because its session ended, the KV history gives that as the reason.
+        // The three kinds of commands below can cause such a deletion. Older versions of Tribune do
+        // not record the reason, and all servers must store the same history. So the code below
+        // waits for the log format `LEVEL_LOCKS`, which is what `has_lock_rule` checks.
         let may_end_session = matches!(
             command,
             Command::Session(_) | Command::Catalog(_) | Command::Txn(_)
         );
         let mut deletions = session::deleted_with_sessions(events).peekable();
         if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
-            // Keys that were deleted because their session ended are recorded separately, with
-            // "session ended" as the default reason. Other keys that the same transaction wrote
-            // keep the transaction's author and reason.
+            // This command has ended a session, which deleted the session's keys. The same command
+            // may have written other keys too. Record the two sets in the KV history with separate
+            // calls, so that only the session's keys get "session ended" as their default reason.
             let deleted_keys: SortedSet<&[u8]> = deletions
                 .flat_map(|(_, keys)| keys)
                 .map(Key::as_bytes)

@@ -102,10 +102,9 @@ impl Tables {
     /// loading a snapshot. Clusters whose log format is older than `LEVEL_EXPIRY` have no such
     /// clock.
     ///
-    /// A cluster with this clock does not trust the dates of old KV values, because a server's wall
-    /// clock may have been wrong. It finds the oldest values by their log index instead, so this
-    /// also makes the KV history sort by index. The history is still empty at this point, which
-    /// makes the switch cheap.
+    /// The same log format changes which values the KV history drops first when it is full: those
+    /// with the lowest index, instead of those with the oldest date. So this also makes the history
+    /// sort by index. The history is still empty at this point, which makes the switch cheap.
     pub(crate) fn load_age_clock(&mut self, clock: AgeClock) {
         self.system.age_clock = Some(clock);
         self.history.order_by_index();
@@ -161,9 +160,10 @@ impl Writer<'_> {
         self.events.append(&mut trial.events);
         self.keys.append(&mut trial.keys);
         self.global_rows.append(&mut trial.global_rows);
-        // There is no need to copy `trial.touched_nodes` to `self`. That set only avoids raising
-        // the blocking-query indexes of a node's services twice in one log entry, and raising them
-        // twice does no harm.
+        // `work` has succeeded on `trial`, a temporary writer with a clone of the tables, so move
+        // its results into `self`. Only `trial.touched_nodes` is left behind. That set merely
+        // avoids raising the blocking-query indexes of a node's services twice in one log entry,
+        // which would do no harm.
         *self.tables = tables;
         Ok(result)
     }

@@ -83,8 +83,7 @@ fn apply_service(
     node: &NodeName,
     desired: &ServiceRow,
 ) -> Result<Option<TxnResult>, OpError> {
-    // If the operation has no instance id, a write or delete uses the service name as the id. A
-    // read does not.
+    // If a write or delete gives no instance id, it uses the service name as the id.
     let id = if verb == Verb::Get {
         desired.id.clone()
     } else {

@@ -17,7 +17,8 @@ pub struct TxnOutcome {
     /// a prefix adds one for each key.
     pub results: Vec<TxnResult>,
     /// The number of results that were only counted and are not in `results`. This happens when the
-    /// log is replayed, because no client waits for the results then.
+    /// log is replayed, because no client waits for the results then. The count is still needed,
+    /// because it goes into the hash by which servers compare their states.
     pub uncollected: usize,
     /// The zero-based position and the error message of each operation that failed.
     pub errors: Vec<(usize, String)>,

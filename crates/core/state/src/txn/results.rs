@@ -20,7 +20,8 @@ pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The approximate length of a result as JSON without its key and value.
 pub const RESULT_BYTES: usize = 160;
 
-/// Whether the results of a transaction are needed.
+/// Says whether the rows that a transaction returns are collected. A client that waits for the
+/// response needs them, but a server that replays its log after a restart does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answers {
     /// Results are stored, so that they can be sent to the client.
@@ -79,10 +80,10 @@ impl Results {
 
     /// Adds all keys under `prefix` to the transaction's results.
     ///
-    /// If no client is waiting for the response (`Answers::Counted`), the rows are not collected.
-    /// Their number and total size are still added up, because a transaction whose response is too
-    /// large must fail on every server alike. Both figures are cached, so that reading the same
-    /// prefix again needs no second scan.
+    /// When a server replays its log after a restart, no client is waiting for the response
+    /// (`Answers::Counted`), so the rows are not collected. Their number and total size are still
+    /// added up, because a transaction whose response is too large must fail on every server alike.
+    /// Both figures are cached, so that reading the same prefix again needs no second scan.
     ///
     /// # Errors
     /// Fails if the response becomes too long, like [`Results::push`].

@@ -16,7 +16,7 @@ use crate::DiskError;
 /// The chance, for each file, that `uneven_power_loss` simulates a disk whose sector writes are not
 /// atomic, so that only half of a sector may survive the power loss.
 const SPLIT_SECTORS_PER_MILLE: u64 = 250;
-/// An even chance.
+/// A probability of one half, in thousandths.
 const HALF_PER_MILLE: u64 = 500;
 
 /// The state of the disk.
@@ -275,8 +275,11 @@ impl DiskState {
         self.fail_at_random(call, what, name)
     }
 
-    /// Counts a write or a sync towards the planned fault. Fails if the disk is read-only or has
-    /// lost its power. `write` and `sync` simulate the other planned faults themselves.
+    /// A test can schedule a disk fault to occur after a given number of writes and syncs
+    /// (`faults.planned`). Call this for each write or sync, to count that number down.
+    ///
+    /// Fails if the scheduled fault is a read-only disk, or a power loss that is due. `write` and
+    /// `sync` simulate the other kinds of fault themselves.
     fn advance_planned_fault(&mut self, what: &'static str, name: &str) -> Result<(), DiskError> {
         match &mut self.faults.planned {
             None | Some(Fault::IgnoredSyncs) => {}
@@ -293,7 +296,9 @@ impl DiskState {
         Ok(())
     }
 
-    /// Uses up one of `die_after_calls`, or marks the process as dead if none remains.
+    /// A test can make the simulated server process die after a given number of disk operations
+    /// (`die_after_calls`). This counts one operation, or marks the process as dead if it has none
+    /// left.
     fn count_down_to_death(&mut self) {
         match &mut self.faults.die_after_calls {
             None => {}

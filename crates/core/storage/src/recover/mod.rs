@@ -78,12 +78,13 @@ pub(crate) fn run(
     else {
         return create_log(disk, options);
     };
-    // Delete the files that are not part of the log: old ones before its start (`stale`), and those
-    // after its end (`scan.unused`).
+    // Delete the files that are not part of the log: old ones that compaction failed to delete
+    // (`stale`), and ones after the log's end, which were usually created in advance and never used
+    // (`scan.unused`).
     //
     // The second group is deleted from last to first, with a sync after each, so that a crash
-    // cannot leave a gap in the file numbers. The next recovery would discard all files before a
-    // gap.
+    // cannot leave a gap in the file numbers. The next recovery would take the files before a gap
+    // for leftovers of a compaction, and would discard the real log.
     for number in stale.into_iter().chain(scan.unused.iter().rev().copied()) {
         disk.remove(&segment_file::name(number))?;
         disk.sync_dir()?;
@@ -268,8 +269,9 @@ fn scan_segments(
 }
 
 impl Scan {
-    /// Reads the frames of one segment. A segment without frames counts as unused, unless it is the
-    /// first one, because a log always has at least one segment.
+    /// Reads the records (frames) of one log file. A file without records is added to
+    /// `self.unused`, so that recovery deletes it. The first file is kept even if it is empty,
+    /// because a log always has at least one file.
     fn read_segment(
         &mut self,
         mut segment: Segment,
@@ -281,11 +283,13 @@ impl Scan {
         let mut offset = FRAMES_OFFSET;
         while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
             if is_past_end_of_log {
-                // An earlier log file had no valid records. The writer never leaves a file empty
-                // and moves on to the next, so the readable log ends at that file, and this record
-                // must not be used. If the record's header shows that data after that end had been
-                // synced, then data was lost. The call to `synced_past` below detects that, and
-                // recovery then fails.
+                // We have just read a valid record, although an earlier log file had none. The
+                // writer never skips a file, so the readable log ends before that empty file, and
+                // this record must not be used.
+                //
+                // Each record's header says how far the log had been synced when the record was
+                // written. If that point lies beyond the readable log, synced data has been lost.
+                // The call to `synced_past` below detects that, and recovery then fails.
                 break;
             }
             self.check_order(&header.meta, segment.number, file, offset)?;
@@ -450,9 +454,10 @@ impl Scan {
         };
         let mut base_index = *self.base_index.get_or_insert(previous_index);
         if previous_index < base_index {
-            // This record overwrites the log from an index before the first entry read so far. That
-            // can happen if compaction has deleted the file with the earlier entries. All entries
-            // read so far are overwritten, so discard them.
+            // This record starts at a lower index than any entry read so far. That can happen if a
+            // new leader overwrote a tail of the log that spanned two files, and compaction later
+            // deleted the first of those files. The record overwrites all entries read so far, so
+            // discard them.
             base_index = previous_index;
             self.base_index = Some(base_index);
             self.entries.clear();

@@ -100,7 +100,9 @@ impl SnapshotDownload {
     ) -> Result<(SnapshotMeta, SnapshotReader), SnapshotError> {
         let final_name = file_name(self.index, self.term);
         if let Err(error) = verify_and_publish(disk, &final_name) {
-            // The next download or start removes the file if this call cannot.
+            // Remove the temporary file of the failed download. An error can be ignored here,
+            // because the file is also removed when the next download begins or the server
+            // restarts.
             let _ = self.cancel(disk);
             return Err(error);
         }

@@ -287,7 +287,9 @@ impl<D: Disk> Wal<D> {
         dropped.map(|_| ()).map_err(|error| self.fail(&error))
     }
 
-    /// Returns a frame without entries, which repeats the current hard state.
+    /// Builds a log record without entries, whose only purpose is to carry `flags`. For example,
+    /// `FLAG_CLOSING` proves to crash recovery that the previous record was durable. Every record
+    /// stores Raft's term, vote and commit index, so this one repeats their current values.
     fn empty_frame(&self, flags: u8) -> NewFrame<'static> {
         let LogState {
             hard_state,
@@ -454,10 +456,11 @@ impl<D: Disk> Wal<D> {
         let state = &mut self.state;
         let first_index = new.entries.first().map(|entry| entry.index);
         let last_entry_index = new.entries.last().map(|entry| entry.index);
-        // The new record may replace entries that are already in the log. In that case, call
-        // `supersede` with the index of the first replaced entry. Otherwise, the replaced entries
-        // would still count as needed, and compaction could not delete the log files that contain
-        // them.
+        // The record that was just written (`new`) can make stored entries obsolete in two ways. It
+        // may discard the whole log in favour of a snapshot, or it may overwrite the log's tail
+        // with a new leader's entries. In both cases, pass the first obsolete index to `supersede`.
+        // Otherwise those entries would still count as needed, and compaction could not delete
+        // their files.
         if new.is_reset() {
             // This record discards the whole log in favour of a snapshot that ends at
             // `new.floor_index`. So mark all stored entries as obsolete, from index 1 on.

@@ -115,7 +115,8 @@ pub(super) enum NodeMetadata {
         namespace: &'static str,
         partition: &'static str,
     },
-    /// For an Envoy outside the mesh, which gets the clusters of `services`, or all if it is empty.
+    /// The node metadata that an Envoy outside the service mesh sends to its xDS server. `services`
+    /// names the services for which that Envoy wants clusters. An empty list means all services.
     Edge { services: Vec<String> },
     /// The node metadata that a gRPC application sends when it uses xDS directly, without a proxy.
     /// `token` is the application's ACL token.
@@ -140,7 +141,8 @@ pub(super) struct RuntimeFlags {
     /// True if routes match each value of a repeated header alone, instead of the joined values.
     #[serde(rename = "envoy.reloadable_features.match_headers_individually")]
     pub routes_split_headers: bool,
-    /// True if access rules match each value of a repeated header alone.
+    /// True if Envoy's RBAC rules, which enforce intentions, match each value of a repeated HTTP
+    /// header separately, instead of the joined values.
     #[serde(rename = "envoy.reloadable_features.rbac_match_headers_individually")]
     pub rules_split_headers: bool,
 }
