@@ -116,11 +116,12 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     let mut main = Bundle::new(ui, prelude.to_owned(), vec![ui.join(LIBRARIES)]);
     main.add_entry(&ui.join(MAIN))?;
     // The web UI consists of a main script, and of page scripts that the browser loads when the
-    // user opens a page. Page scripts import shared modules from the main script.
+    // user opens a page. The main script exports an array of shared modules, which the page scripts
+    // import.
     //
-    // Put a hash of the main script into the name of that export. After an upgrade, a browser tab
-    // that still runs the old main script then fails to load a new page script, instead of mixing
-    // code from two versions.
+    // Put a hash of the main script into the name under which that array is exported. After an
+    // upgrade, a browser tab that still runs the old main script then fails to load a new page
+    // script, instead of mixing code from two versions.
     let mut hasher = DefaultHasher::new();
     main.code.hash(&mut hasher);
     let export_name = format!("modules_{:x}", hasher.finish());
@@ -176,7 +177,9 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
 struct Bundle {
     src: PathBuf,
     code: String,
-    /// The file of each element of the script's `modules` array.
+    /// The JavaScript that this bundle generates keeps the exports of all modules in an array
+    /// called `modules`. This lists the source file of each element of that array, in the same
+    /// order.
     modules: Vec<PathBuf>,
     /// The comma-separated exports of the JavaScript module that was most recently appended to
     /// `code`.

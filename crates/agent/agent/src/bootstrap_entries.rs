@@ -56,8 +56,10 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     }
 }
 
-/// Decodes the configured entries and logs the invalid ones. Invalid intentions are replaced by an
-/// entry that denies all callers.
+/// Decodes the entries of the setting `config_entries.bootstrap`, and logs the invalid ones.
+///
+/// An invalid `service-intentions` entry may have been meant to deny some callers, so skipping it
+/// could leave its service open. It is replaced by an entry that denies all callers.
 fn decode_entries(values: &[Value]) -> Vec<Entry> {
     let mut entries = Vec::new();
     for (number, value) in values.iter().enumerate() {

@@ -194,7 +194,9 @@ impl FileStamps {
     /// Returns the first file whose metadata differs between `self` and `other`.
     fn difference<'a>(&'a self, other: &'a FileStamps) -> Option<&'a Path> {
         let mut paths = self.by_path.keys().chain(other.by_path.keys());
-        // A file that is not listed counts as a file that is gone.
+        // If a set of file metadata has no entry for a path, treat that path as a file that does
+        // not exist. A missing file thus makes no difference, whether or not both sets have an
+        // entry for it.
         let stamp = |stamps: &FileStamps, path| stamps.by_path.get(path).copied().flatten();
         let path = paths.find(|path| stamp(self, *path) != stamp(other, *path));
         path.map(PathBuf::as_path)

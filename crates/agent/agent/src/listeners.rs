@@ -145,8 +145,12 @@ impl Listeners {
         api.monitoring.grpc_addresses.get_or_init(|| open_addresses);
     }
 
-    /// Returns the TLS settings for `ports.grpc_tls`, or `None` if that port stays closed. The
-    /// reason is logged only if the operator has asked for the port.
+    /// Returns the TLS settings for the port `ports.grpc_tls`. Returns `None` if that port is
+    /// disabled, has no certificate, or has invalid TLS settings.
+    ///
+    /// A missing certificate or an invalid setting is logged only if the operator has configured
+    /// the port explicitly. The port also has a default number, and an operator who does not use it
+    /// needs no warning.
     fn initial_grpc_tls(&self, config: &RuntimeConfig) -> Option<Arc<ServerConfig>> {
         let has_certificate = config.grpc.tls.cert_file.is_some() || config.grpc.uses_auto_cert;
         let prepared = self.prepare_grpc(config);

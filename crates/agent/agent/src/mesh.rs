@@ -245,9 +245,10 @@ struct SidecarMemory {
     /// The bytes reserved for the proxy's current routes and listeners. An update that contains
     /// only intentions leaves these in place, so their memory must stay reserved.
     route_bytes: usize,
-    /// `Some` while the proxy is waiting for memory, because a configuration exceeded the mesh's
-    /// memory budget and was only partly applied. The value is the number of bytes that the proxy's
-    /// latest full configuration needs. `recovers_now` clears it after reserving that many bytes.
+    /// The number of bytes that the proxy's latest full configuration needs, while the proxy is
+    /// waiting for that memory. It is set when a configuration exceeds the mesh's memory budget, in
+    /// which case the proxy gets only the intentions from it. It becomes `None` once the memory has
+    /// been reserved.
     wanted_bytes: Option<usize>,
 }
 
@@ -266,10 +267,11 @@ impl SidecarMemory {
             let route_bytes = route_regex_bytes(plan) + thread_bytes;
             let plan_bytes = route_bytes + intention_bytes;
             result = self.reservation.resize(plan_bytes);
-            // `wanted_bytes` is already set if an earlier configuration exceeded the memory budget,
-            // so that the proxy received only part of it. The proxy must then subscribe again to
-            // get what it missed, even if `plan` is within the budget. `wanted_bytes` triggers that
-            // new subscription, so keep it set, and only update its size.
+            // If an earlier configuration exceeded the memory budget, the proxy received only part
+            // of it, and `wanted_bytes` is already set. Keep it set even if `plan` is within the
+            // budget, and only update its size. Our caller checks `wanted_bytes` through
+            // `recovers_now`, and then subscribes to the configuration anew, so that the proxy gets
+            // what it missed.
             let awaits_recovery = self.wanted_bytes.is_some();
             if result.is_err() || awaits_recovery {
                 self.wanted_bytes = Some(plan_bytes);

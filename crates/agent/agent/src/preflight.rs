@@ -35,10 +35,10 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     warnings.extend(bootstrap_entries::warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
     check_gossip_names(config)?;
-    // The default of `gossip_label` depends on the setting `serve_consul_agents`. If that setting
-    // has changed since the last start, the new label would cut this agent off from the others. An
-    // agent that has replaced a Consul agent is not affected, because its default label is empty
-    // either way.
+    // Agents can gossip only if they have the same `gossip_label`, and the default label depends on
+    // the setting `serve_consul_agents`. Fail if that setting has changed since the agent's last
+    // start in a way that would isolate the agent. Skip this check if the agent has replaced a
+    // Consul agent, because its default label then does not depend on the setting.
     if !tribune_takeover::has_taken_over(config) {
         pool_marks::check_label(config)?;
     }
@@ -130,8 +130,9 @@ fn check_balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Loads the certificates of checks and load balancers. A file that cannot be read on this machine
-/// only causes a warning.
+/// Loads the certificates of health checks and load balancers, to see whether they are valid. An
+/// unreadable file causes only a warning, because the configuration may be meant for another
+/// machine or user.
 fn check_other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     if let Some(tls) = &config.check_tls {

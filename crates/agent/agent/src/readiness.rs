@@ -30,8 +30,11 @@ pub enum StartingAgent {
 }
 
 impl StartingAgent {
-    /// Waits until the agent is ready. By then the configured services are in the catalog, unless
-    /// there is no leader.
+    /// Waits until the agent can be reported as started. A server waits briefly for a leader. A
+    /// client agent that joins other agents waits for a server.
+    ///
+    /// This also writes the configured services to the catalog, which is possible only if there is
+    /// a leader.
     pub async fn complete(&self, config: &RuntimeConfig, pool: &LanPool, local: &Local) {
         let has_retry_join = !config.join.agents.is_empty();
         match self {
@@ -65,8 +68,9 @@ impl StartingAgent {
         }
     }
 
-    /// If a server completed its startup without a leader, waits for one and then writes the
-    /// agent's services to the catalog.
+    /// If this agent is a server and its cluster has no leader yet, waits for a leader and then
+    /// writes this agent's services to the catalog. Call this after startup, which cannot write
+    /// them without a leader.
     pub async fn follow_up(&self, local: &Local) {
         if let StartingAgent::Server(server) = self
             && server.await_writable().await.is_err()

@@ -41,8 +41,10 @@ fn probes_within(descriptors: Option<u64>) -> ProbesMax {
     let Some(descriptors) = descriptors else {
         return default;
     };
-    // Quick network checks, slow network checks and checks that run programs may each use a
-    // sixteenth of the file descriptors.
+    // Health checks have three separate limits on concurrent runs, so that slow checks cannot hold
+    // up the others. `quick` is for network checks whose last run took less than a second, `slow`
+    // is for checks that took longer, and `programs` is for checks that start a process. Cap each
+    // limit at a sixteenth of the file descriptors.
     let share = usize::try_from(descriptors / 16)
         .unwrap_or(usize::MAX)
         .max(PROBES_MIN);

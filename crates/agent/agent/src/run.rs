@@ -170,10 +170,10 @@ async fn serve(
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
 
-    // Changing `serve_consul_agents` also changes the default of `gossip_label`, and agents with
-    // different labels cannot talk to each other. `keep_label` returns an error if this agent would
-    // be cut off in that way. An agent that has replaced a Consul agent needs no check, because its
-    // default label is always empty.
+    // Agents can gossip only if they have the same `gossip_label`, and the default label depends on
+    // the setting `serve_consul_agents`. `keep_label` fails if that setting has changed since the
+    // agent's last start in a way that would isolate the agent. Skip this check if the agent has
+    // replaced a Consul agent, because its default label then does not depend on the setting.
     if !tribune_takeover::has_taken_over(&config) {
         tribune_membership::pool_marks::keep_label(&config)?;
     }
@@ -233,7 +233,9 @@ async fn serve(
     let (mut participant, mut reloader) = tokio::select! {
         started = start_parts => started?,
         error = &mut join_failure => return Err(error),
-        // Exiting here leaves the disk as a crash would, and the next start recovers from that.
+        // A signal asks the agent to stop while it is still starting. Exit without waiting for the
+        // startup to finish. This is safe: the disk is left as after a crash, and the next start
+        // recovers from that.
         () = signals.end() => {
             tracing::info!("stopped by a signal before startup was complete");
             return Ok(());
@@ -290,9 +292,10 @@ fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
 /// Logs whether the agent is about to restart or to shut down.
 async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
     match ended {
-        // This server is giving up its new, empty cluster to join an established one. The agent
-        // restarts immediately, so it saves the addresses of the other agents in order to rejoin
-        // them.
+        // This server has started a new cluster that is still empty, and has then found an
+        // established cluster through gossip. It restarts in order to join the established one.
+        // Save the addresses of the other agents first, so that it finds them again after the
+        // restart.
         Err(error) if error.is::<Successor>() => {
             tracing::warn!("{error}. Restarting now");
             pool.record_agents_now().await;
@@ -470,8 +473,9 @@ impl Agent {
             .prepare(Owner::Agent(&config), ENDING_TIME_MAX)
             .await?;
         load_balancers.replace(prepared)?;
-        // Open the gRPC ports last. If the operator has given gRPC's default port number to another
-        // listener, that listener must get the port.
+        // Open the gRPC ports last. The operator may have configured another listener with gRPC's
+        // default port number, and an explicit setting should win over a default. The agent then
+        // logs a warning, and runs without that gRPC port.
         listeners.open_grpc(&handle, &mut self.tasks).await;
         Ok(Reloader {
             args,

@@ -40,15 +40,16 @@ pub struct Comparison {
     /// For each item (a row, or a part of a row), the hash of its content in the backup file and
     /// the hash of its content in the cluster.
     hashes: BTreeMap<ItemName, BySide<u64>>,
-    /// The values to print if an item differs between the backup file and the cluster. Values are
-    /// printed only for intentions and for CA settings that are not secret.
+    /// For some items, the value in the backup file and the value in the cluster, which are printed
+    /// if they differ. This map holds only intentions and CA settings that are not secret. Any
+    /// other item that differs is reported by name alone.
     values: HashMap<ItemName, BySide<String>>,
     /// The optional categories of data, such as ACLs or the CA, that the backup file contains. A
     /// restore replaces such a category only if the file contains it.
     saved_parts: Vec<BackupPart>,
-    /// The settings with which the running cluster has turned off the history of changes, either
-    /// entirely or for a key prefix. A restore keeps these settings, so that it never turns the
-    /// recording of changes back on.
+    /// Tribune keeps a history of the changes to KV keys, which an operator can turn off for all
+    /// keys or for a prefix. These are the settings that turn it off in the running cluster. A
+    /// restore leaves them in place, so the comparison must not report that it would undo them.
     disabled_histories: HashSet<ItemName>,
 }
 
@@ -356,8 +357,9 @@ fn acl_name(row: &AclRow) -> ItemName {
     ItemName::new(row.kind().noun(), &name, BackupPart::Acl)
 }
 
-/// Returns the secret of an ACL row. Rows are compared by the hash of their JSON, but [`to_json`]
-/// hides secrets. The secret is therefore hashed in addition, so that a changed secret is detected.
+/// Returns the secret of an ACL row. To find the differences between a backup file and the running
+/// cluster, we compare hashes of each row's JSON. But [`to_json`] hides secrets, so the secret must
+/// be hashed in addition, or a changed secret would go unnoticed.
 fn acl_secret(row: &AclRow) -> Value {
     match &row.details {
         Details::Token(token) => token.secret.expose().into(),

@@ -33,11 +33,14 @@ impl Origin {
         }
     }
 
-    /// Returns the datacenter that the archive comes from, or `None` if that is `target`.
+    /// Works out which datacenter the archive comes from, and returns its name. Returns `None` if
+    /// the archive comes from `target`, the datacenter into which it is to be restored, or has no
+    /// nodes.
     ///
-    /// An archive may list nodes of several datacenters, because restoring another datacenter's
-    /// backup leaves its nodes behind. In that case, a datacenter whose nodes include a server is
-    /// preferred. Among equals, `target` is preferred, and then the one with the most nodes.
+    /// A cluster that has once restored another datacenter's backup may still have that
+    /// datacenter's nodes in its catalog. Its archives then list nodes of several datacenters. In
+    /// that case, a datacenter whose nodes include a server is preferred. Among equals, `target` is
+    /// preferred, and then the one with the most nodes.
     pub fn other_than(&self, target: &str) -> Option<String> {
         let rank = |(name, nodes): &(&String, &Vec<NodeName>)| {
             let has_server = nodes.iter().any(|node| self.servers.contains(node));

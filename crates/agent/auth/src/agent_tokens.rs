@@ -19,7 +19,8 @@ use tribune_state::acl::{
 
 /// The file in the data directory that stores the tokens set through the API, in Consul's format.
 pub const TOKENS_FILE: &str = "acl-tokens.json";
-/// The file in the data directory that stores the secret that the agent generated for its node.
+/// With the setting `auto_encrypt.token`, a client agent generates the secret of its own ACL token.
+/// This is the file in the data directory that stores that secret.
 const NODE_TOKEN_FILE: &str = "node-token";
 
 /// The name of one of the agent's tokens, as in `acl.tokens`.
@@ -136,8 +137,9 @@ impl AgentAccess {
     /// If the token file cannot be written. In that case no token changes.
     pub fn reload(&self, config: &RuntimeConfig) -> io::Result<()> {
         self.change(|from_config, from_api| {
-            // A token that was cleared through the API hides the configured one only until the
-            // next reload.
+            // Setting a token to the empty string through the HTTP API overrides the token in the
+            // configuration, and so disables it. A reload removes these empty overrides, so that
+            // the configured token applies again.
             from_api.retain(|_, secret| !secret.is_empty());
             for kind in KINDS {
                 let secret = configured_secret(config, kind);

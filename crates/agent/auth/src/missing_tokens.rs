@@ -70,8 +70,10 @@ pub async fn is_refused(cluster: &dyn Cluster, node: &str, item: &Registration) 
     is_denied(cluster, &item.caller, Some(need)).await
 }
 
-/// Returns true if the caller's token is rejected, or lacks the permission `need`. Without a known
-/// leader the servers are not asked, because each request might wait for an election.
+/// Returns true if the servers reject the caller's token, or the token lacks the permission `need`.
+///
+/// While no leader is known, this returns false without asking the servers, because each request
+/// might wait for an election. So false means only that no denial is known.
 async fn is_denied(cluster: &dyn Cluster, caller: &Caller, need: Option<Need<'_>>) -> bool {
     if !cluster.contact().known_leader {
         return false;

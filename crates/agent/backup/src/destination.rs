@@ -86,7 +86,8 @@ async fn to_directory(
         file.write_all(&part).await?;
         unsynced_bytes += part.len() as u64;
         if unsynced_bytes >= tribune_archive::SYNC_BYTES {
-            // Syncing blocks, so the file is lent to another thread, which hands it back.
+            // `sync_data` blocks its thread until the data is on disk. So move the file to a thread
+            // for blocking work, and take it back afterwards.
             file.flush().await?;
             let written = file.into_std().await;
             let sync = move || sync_data(&written).map(|()| written);

@@ -32,9 +32,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// just connected send its report.
 pub(crate) const BLIND_WAIT: Duration = Duration::from_millis(2500);
 
-/// Adds the tokens that must survive the restore to `restored`, the ACL rows of a backup. Returns
-/// `None` if the backup contains no tokens, or access control is disabled. `saved_at` is the Raft
-/// index of the backup, and the added tokens get higher indexes.
+/// A restore replaces the cluster's ACL tokens with those of a backup, which could lock out agents
+/// and operators. This copies the current tokens that they still need into `restored`, the ACL rows
+/// of the backup. Returns `None` if the backup contains no tokens, or access control is disabled.
+///
+/// `saved_at` is the Raft index of the backup. The copied tokens get higher indexes, so that
+/// replication to other datacenters treats them as new writes.
 pub(crate) async fn keep(
     cluster: &dyn Cluster,
     access: &AgentAccess,
@@ -95,8 +98,9 @@ pub(crate) async fn keep(
             Ok(_) | Err(ClusterError::UnknownRequest) => {}
             Err(error) => return Err(error),
         }
-        // The restore must keep every token that an agent uses. A new token may have been created
-        // and put to use while we waited for the agents' replies, so read the ACL tables again.
+        // The restore must not delete an ACL token that an agent uses, so we have just waited for
+        // the agents to report their tokens. A new token may have been created and put to use
+        // during that wait, so read the ACL tables again.
         current = read_tables(cluster, caller).await?;
         usage.copied = copied_ids(&current);
     }
@@ -117,9 +121,9 @@ pub(crate) async fn keep(
 /// Returns true if the restore could lock out an agent that has not reported which ACL tokens it
 /// uses.
 ///
-/// The backup may lack a current token, or hold an older version with fewer permissions. The
-/// restore preserves the current version if an agent has reported using it. If any such token
-/// remains unreported, it could belong to an agent that did not answer.
+/// The backup may lack a current token, or give it fewer permissions. The restore protects a token
+/// from that only if some agent has reported using the token. So this looks for a token that would
+/// be removed or weakened, and that no agent has reported.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
     // `at_risk` returns the ACL tokens that the restore would remove or weaken. Take out the tokens
     // that are replicated from the primary datacenter (`usage.copied`), because replication brings
@@ -135,9 +139,12 @@ fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse)
     !tokens_still_at_risk.is_empty()
 }
 
-/// Logs warnings about ACL tokens after a restore: which agents did not report the tokens that they
-/// use, and which tokens have lost their auth method. The same facts are in the restore's result,
-/// but not every HTTP client asks for that result.
+/// Logs warnings about ACL tokens after a restore. The same facts are in the restore's result, but
+/// not every HTTP client asks for that result.
+///
+/// A restore keeps the tokens that agents report as in use, so an agent that did not report may
+/// have lost its token. One warning lists those agents. Further warnings name the tokens whose auth
+/// method the restore has removed.
 pub(crate) fn log_warnings(changes: &TokenChanges) {
     const NAMED_MAX: usize = 20;
     if !changes.unreported_agents.is_empty() {

@@ -32,7 +32,9 @@ const PART_BYTES: usize = 256 << 10;
 /// A restore sorts rows into groups by `Row::rank`, and restores one group after another. Each
 /// group stays in memory up to this many bytes, and moves to a temporary file beyond that.
 const MEMORY_BYTES_MAX: usize = 2 << 20;
-/// How long one log entry is retried while the cluster has no leader or is overloaded.
+/// A restore writes the backup to the cluster as a series of Raft log entries. If one of these
+/// writes fails because the cluster has no leader or is overloaded, the restore repeats it for up
+/// to this long.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a restore waits for all servers to announce support for the data format that the
 /// archive needs. That announcement can lag behind the upgrade of the last server.
@@ -236,9 +238,10 @@ impl CheckedArchive {
             let acl_rows = Box::new(io::Cursor::new(encode_acl_rows(&self.acl)));
             let total_bytes = send_parts(cluster, options, id, acl_offset, acl_rows).await?;
             if self.needs_standby {
-                // This restore requires standby, the mode in which the cluster accepts only
-                // restores. One check is enough: if the cluster leaves standby later, it discards
-                // the rows that were uploaded, and the restore fails.
+                // A restore that is part of a migration from Consul may run only while the cluster
+                // is in standby, the mode in which it accepts no writes except restores. The
+                // cluster could leave standby right after this check. That is safe, because it then
+                // discards the uploaded rows, and the restore fails.
                 require_standby(cluster, caller).await?;
             }
             Ok(total_bytes)

@@ -64,7 +64,9 @@ pub(super) fn delete_old(
         .filter_map(|file| Some((newest.index_of(&file)?, directory.join(file))))
         .collect();
     backups.order();
-    // The count of newer backups starts at 1, because it includes `newest`.
+    // Go through the backups from new to old. `newer_count` is the number of backups that are newer
+    // than the current one. It starts at 1, because the backup that was just made (`newest`) is not
+    // in `backups`.
     for (newer_count, (index, path)) in (1..).zip(backups.iter().rev()) {
         let by_date = path.metadata()?.modified()?.elapsed().unwrap_or_default();
         let estimated_age = config.interval.saturating_mul(newer_count);

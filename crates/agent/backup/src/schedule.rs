@@ -89,9 +89,9 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         // overdue. Delete that schedule only if the operator has explicitly set the interval to
         // "0s".
         //
-        // If this server merely lacks a `backup` block, it makes no backups, but the interval has
-        // its default of one hour. The stored schedule then stays, and the leader warns when it
-        // becomes overdue.
+        // A missing `backup` block is not enough, because the operator may have configured backups
+        // on the other servers and forgotten this one. The schedule then stays, so that this server
+        // warns about overdue backups while it is the leader.
         let must_delete_schedule = interval_ms == 0 && is_leader_with_schedule(server);
         if !needs_timer(config, must_delete_schedule) {
             await_change(configs, config, &mut leader_changes).await;
@@ -179,8 +179,11 @@ async fn config_changed(configs: &Configs, config: &BackupConfig) {
     }
 }
 
-/// Waits until the backup configuration or the leader changes. A server with backups disabled has
-/// nothing to do in the meantime, because only the leader updates the replicated backup schedule.
+/// Waits until the backup configuration or the cluster's leader changes.
+///
+/// The background loops for backups sleep here while backups are disabled on this server. They must
+/// wake up after an election, because a new leader may have to delete the backup schedule that the
+/// cluster stores, or warn that a backup is overdue.
 async fn await_change(
     configs: &Configs,
     config: &BackupConfig,

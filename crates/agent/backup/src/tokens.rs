@@ -20,10 +20,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// sending that list has been failing for a long time, the agent retries at this interval instead
 /// of every `CHECK_INTERVAL`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The agent tells the leader which ACL tokens it uses, so that a restore does not remove them. If
-/// sending that list fails, the agent retries every `CHECK_INTERVAL`, so that the leader gets the
-/// list soon after an outage ends. Once the failures have lasted this long, the agent retries less
-/// often.
+/// A restore replaces the cluster's ACL tokens with those of a backup, but keeps any token that an
+/// agent has reported to the leader as in use. If sending that report fails, the agent retries
+/// every `CHECK_INTERVAL` for this long, so that the leader gets the report soon after an outage
+/// ends. After that, the agent retries every `RETRY_INTERVAL`.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 
 /// Keeps the leader informed of the ACL tokens that this agent uses, so that a restore does not
@@ -63,8 +63,9 @@ pub async fn report(
             accepted_at = Instant::now();
         }
 
-        // Sleep until the next check. If a restore asks in the meantime which tokens this agent
-        // uses, wake up and send the list at once.
+        // Pause before looking again whether this agent's ACL tokens have changed. A restore from a
+        // backup asks all agents which tokens they use, so that it does not delete those tokens. If
+        // that request arrives during the pause, wake up and send the list at once.
         let is_requested = timeout(pause, access.report_request.notified())
             .await
             .is_ok();
@@ -74,9 +75,12 @@ pub async fn report(
     }
 }
 
-/// Returns how long to wait after the agent has failed to tell the leader which tokens it uses.
-/// Retries are quick at first, and slow down later. They slow down much sooner if the server is too
-/// old to understand the request.
+/// Returns how long to wait before repeating a failed attempt to send the leader the list of ACL
+/// tokens that this agent uses.
+///
+/// Retries are quick at first, and slow down later. They slow down much sooner after
+/// `UnknownRequest`. That error comes from a server with an older version of Tribune, and lasts
+/// until the server is upgraded.
 fn retry_pause(error: &ClusterError, failing_for: Duration) -> Duration {
     let is_old_server = *error == ClusterError::UnknownRequest;
     let quick_retry_time = if is_old_server {

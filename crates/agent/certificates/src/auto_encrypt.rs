@@ -194,9 +194,9 @@ impl AutoEncrypt {
         let received_pem = self.agent.request_certificate(&request).await? + &key;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
         let (_, info) = parse(received_pem.as_bytes()).ok_or_else(damaged)?;
-        // If this machine's clock is behind, a freshly signed certificate is not valid yet. `early`
-        // stores such a certificate from an earlier request. If the new certificate is not valid
-        // yet but the stored one has become valid, `choose` returns the stored one.
+        // If this machine's clock is behind, every freshly signed certificate seems to start in the
+        // future, however often the agent asks for a new one. So `early` puts such a certificate
+        // aside, and `choose` returns it on a later attempt, once it has become valid.
         let pem = early
             .choose(
                 received_pem,
@@ -221,9 +221,12 @@ impl AutoEncrypt {
         Ok(())
     }
 
-    /// Waits until the servers no longer know the agent's ACL token, for example because they have
-    /// lost their data. The caller then requests a new certificate, because with
-    /// `auto_encrypt.token` that request can also make the servers create the agent's token again.
+    /// Waits until the servers do not know the agent's ACL token, for example because they have
+    /// lost their data.
+    ///
+    /// The caller then requests a new certificate, as a way to get the token back. If the setting
+    /// `auto_encrypt.token` is used, the servers treat that request as the enrolment of a new node,
+    /// and create the node's ACL token along with the certificate.
     async fn await_token_loss(&self) {
         loop {
             sleep(RETRY_DELAY_MAX).await;
@@ -284,7 +287,9 @@ impl AutoEncrypt {
 async fn await_due(certificate: &CertificateInfo) {
     let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
     let half_life_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
-    // The minimum pause is shortened for a certificate with a very short lifetime.
+    // Always wait a little between two renewals, because a wrong clock could make every new
+    // certificate look due at once. Limit this wait to a quarter of the certificate's lifetime, so
+    // that a short-lived certificate is still renewed in time.
     sleep(RENEWAL_PAUSE.min(Duration::from_secs(half_life_s / 2))).await;
     let to_ms = |date_s: i64| {
         u64::try_from(date_s)

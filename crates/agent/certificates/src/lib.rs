@@ -191,16 +191,18 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
 
     let is_only_server = config.role.bootstrap || config.role.bootstrap_expect == 1;
-    // A server that bootstraps a cluster by itself may still have peers, which `retry_join` would
-    // list. One entry there could be the server's own address, so it takes at least two entries to
-    // be sure that there is another agent.
+    // Faulty TLS settings are an error only if this server must connect to other agents, so find
+    // out whether it has any peers. Even a server that bootstraps a cluster by itself may list
+    // peers in `retry_join`. One entry there could be its own address, so it takes two entries to
+    // be sure.
     let has_peers = !is_only_server || config.join.agents.len() > 1;
     let port = tls.load_port_tls(config)?;
     // Find out whether agents with these TLS settings can connect to each other. `trial` simulates
     // the handshake between two of them, and returns the reason if it fails.
     let mut fault = trial(&port, is_server);
     if fault.is_none() && is_server {
-        // Also test whether other servers would accept this certificate as that of a server.
+        // The simulated TLS handshake has succeeded. A server must pass a further test: the other
+        // servers must accept its certificate as one that identifies a server.
         fault = port.own_fault();
     }
     // If the simulated handshake has failed, a server could not talk to the other servers, so that

@@ -55,7 +55,8 @@ pub(super) enum RequestError {
     InvalidHeaderValue(#[from] InvalidHeaderValue),
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The HTTP client for external servers, which webhooks use, has failed.
+    /// Calling the HTTP handler of a watch (a webhook) has failed. Webhooks share this code with
+    /// HTTP health checks, but use a different HTTP client, whose error this variant holds.
     #[error("{0}")]
     Webhook(Box<dyn std::error::Error + Send + Sync>),
     #[error("net/http: malformed HTTP response")]
@@ -126,11 +127,13 @@ pub(super) async fn probe(
     Err(RequestError::TooManyRedirects)
 }
 
-/// Which of the headers from the check's definition a request carries.
+/// Which of the headers from an HTTP check's definition are sent with a request. The first request
+/// has all of them. A redirect may lead to another host, so later requests leave some out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SentHeaders {
     All,
-    /// All headers except `Host`. This applies after a redirect, whose URL determines the host.
+    /// Send all headers except `Host`. This applies after a redirect, whose URL determines the
+    /// host.
     WithoutHost,
     /// All headers except `Host` and those with credentials. This applies after a redirect to
     /// another host.

@@ -235,7 +235,9 @@ impl Lookup {
     /// recently. A failure is never cached, and reaches only the checks that were already waiting.
     fn is_usable(&self, now: Instant) -> bool {
         match &*self.result.borrow() {
-            // `has_changed` fails if the lookup's task has ended without a result.
+            // The DNS lookup has no result yet, so it is usable only while its task is still
+            // running. `has_changed` fails once that task has ended and dropped the channel's
+            // sender.
             None => self.result.has_changed().is_ok(),
             Some(Ok(_)) => now.duration_since(self.started) < SHARED_FOR,
             Some(Err(_)) => false,

@@ -23,8 +23,8 @@ const LIMITS: Limits = Limits {
 /// The timeout for a request to a cloud's instance metadata service. It is short because, on a
 /// machine outside that cloud, the request is never answered.
 pub(crate) const METADATA_TIME_MAX: Duration = Duration::from_secs(10);
-/// The pauses between the attempts of a throttled request. If the last attempt is throttled too,
-/// the search fails and is started again later.
+/// The pauses before each retry of a request that a cloud's API has throttled. If the last retry is
+/// throttled too, this attempt to find agents to join fails, and the agent starts over later.
 const THROTTLE_PAUSES_MS: [u64; 4] = [500, 1000, 2000, 4000];
 /// Limits the pages of one list, in case a server keeps returning a link to another page.
 pub(crate) const PAGES_MAX: usize = 1000;

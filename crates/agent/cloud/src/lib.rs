@@ -63,9 +63,10 @@ fn shared_variables(provider: Provider) -> &'static [&'static str] {
 
 /// Asks the cloud for the addresses of agents to join.
 ///
-/// Some environment variables, listed by `shared_variables`, may have been set for another program
+/// Some environment variables, such as `AWS_DEFAULT_PROFILE`, may have been set for another program
 /// and select the wrong credentials. If the search fails while any of them is set, it is repeated
-/// without them. It is not repeated if the cloud itself has an outage.
+/// without them. It is not repeated after a temporary failure, such as a timeout or a status 5xx,
+/// because that says nothing about the credentials.
 async fn search(
     join: &CloudJoin,
     environment: &Environment,

@@ -53,7 +53,9 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
         }),
         watches: Secret::new(settings.get("watches")),
         bootstrap_entries: Secret::new(settings.get("config_entries.bootstrap")),
-        // Both lists come from the `load_balancer` blocks, so one call below fills them both.
+        // Each `load_balancer` block goes into one of these two lists: into `front_doors` if the
+        // balancer has a route table, and into `load_balancers` otherwise. A single call below
+        // fills both lists.
         load_balancers: Vec::new(),
         front_doors: Vec::new(),
         syncs: validation::sync::read(settings, findings),

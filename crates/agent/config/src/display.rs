@@ -8,8 +8,11 @@ use super::listen_addresses::cloud::CloudJoin;
 use super::settings::Settings;
 use crate::keys_and_defaults::{KeyType, find};
 
-/// Returns the value to show for a key. A key that is not set shows its default if the agent uses
-/// the key, and yields `None` otherwise.
+/// Returns the value to show for a configuration key. If the key is not set, that is normally its
+/// default.
+///
+/// Tribune accepts some of Consul's keys without implementing them. Their defaults have no effect,
+/// so this returns `None` for such a key if it is not set.
 pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
     let definition = find(key)?;
 

@@ -199,7 +199,9 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     let remarks = std::mem::take(&mut findings.remarks);
     let warnings = findings.finish()?;
 
-    // Each row of the settings table describes one key, and says whether the agent uses it.
+    // Collect the configuration keys that the operator has set but that Tribune does not implement,
+    // so that the agent can warn about them. Leave out a key whose value asks for nothing, such as
+    // its default.
     let unused = settings
         .rows()
         .filter(|(row, value)| !row.used && row.asks_for_change(value))

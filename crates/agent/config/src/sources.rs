@@ -116,7 +116,8 @@ impl Format {
     }
 }
 
-/// Reads one source after another.
+/// Reads the agent's configuration from its flags, files, directories and `-hcl` fragments, and
+/// merges their settings in order.
 struct Sources<'a> {
     environment: &'a dyn Environment,
     findings: &'a mut Findings,
@@ -267,9 +268,10 @@ impl Sources<'_> {
             && file_settings.get::<i64>("bootstrap_expect") == 1
             && file_settings.get::<String>("bind_addr") == "127.0.0.1";
         let setup_data_dir = file.with_file_name("data");
-        // The sample configuration is overridden only if files from `tribune setup` have been read
-        // before it. Recognise those files by two settings: they turn on `paths_relative_to_file`,
-        // and set `data_dir` to the `data` directory next to them.
+        // The command `tribune setup` writes configuration files, which should win over the sample
+        // `tribune.hcl` from Tribune's package. Find out whether such files have already been read.
+        // They can be recognised by two settings: they turn on `paths_relative_to_file`, and set
+        // `data_dir` to the `data` directory next to them.
         let is_read_after_setup = self.settings.get("paths_relative_to_file")
             && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&setup_data_dir);
         if !is_sample || !is_read_after_setup {

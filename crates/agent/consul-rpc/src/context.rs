@@ -107,10 +107,12 @@ impl Context {
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
-    /// Encodes the fields of a reply, for an `encode` function that has other inputs besides
-    /// `rows`, such as options of the request. The bytes are cached with the query result under the
-    /// key `variant`, and reused for other calls. `variant` must therefore identify all of those
-    /// other inputs.
+    /// Encodes the fields of a reply with `encode`, and caches the bytes with the query result
+    /// `rows`. Other calls of the same RPC method that get the same result then reuse the bytes.
+    ///
+    /// The output of `encode` may also depend on other values, such as options of the request.
+    /// `variant` is part of the cache key, and must identify all of those values, or a call could
+    /// get bytes that were encoded for different options.
     ///
     /// # Errors
     /// Fails if `encode` fails.

@@ -237,15 +237,16 @@ async fn run_blocking(
         biased;
         result = run(method, context, arguments) => match result {
             // This cluster has no leader, and Consul's servers may have replaced it during a
-            // migration, so the agent should move to those servers. The agent would not retry a
-            // call that has already blocked for long, but would pass the error on to its
-            // application. So leave the `select!`, and answer from this server's possibly stale
-            // data.
+            // migration. A "no leader" error normally makes a Consul agent retry on another server.
+            // But after a call that has blocked for long, the agent would pass the error to its
+            // application instead. So answer this call with a stale read, below. The agent's next
+            // call then gets the error without a long wait, and is retried elsewhere.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },
-        // Stop waiting if this server stops serving Consul's agents. If the channel `serving` is
-        // closed instead, the pattern `true` does not match, and the blocking call continues.
+        // Stop waiting when `serving` becomes false, which means that this server has stopped
+        // serving Consul's agents. `wait_for` also returns if the channel's sender is dropped. That
+        // is not a change of `serving`, so the pattern `true` ignores it.
         true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
     }
 
@@ -303,7 +304,8 @@ fn service_of(method_name: &str) -> Option<&str> {
     method_name.split('.').next()
 }
 
-/// Builds the context of a call. The token moves out of `options` and becomes the caller.
+/// Builds the context of an RPC call. The ACL token is removed from `options`, and stored in the
+/// context's field `caller`, which permission checks use.
 ///
 /// # Errors
 /// Fails if the call is addressed to a datacenter that cannot be reached.

@@ -18,8 +18,9 @@ pub const MUST_PROVIDE_SERVICE: &str = "Must provide service name";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
-    /// There is no leader, and nothing was written. This text makes the agent retry the call, so it
-    /// must never be used for a write that may have been applied.
+    /// There is no leader, and nothing was written. A Consul agent recognises this error by its
+    /// message and retries the call, so it must never be used for a write that may have been
+    /// applied.
     #[error("{}", cause.as_deref().map_or(messages::NO_LEADER.to_owned(), messages::no_leader))]
     NoLeader { cause: Option<String> },
     /// The cluster is in standby, a mode in which it refuses writes. Nothing was written, so the
@@ -36,7 +37,8 @@ pub enum RpcError {
     Unconfirmed,
     #[error("the server is stopping: the write may still have been applied")]
     Stopping,
-    /// The server is overloaded. This text makes the agent answer its client with status 429.
+    /// The server is overloaded. A Consul agent recognises this error by the words "rate limit
+    /// exceeded" in its message, and answers its HTTP client with status 429.
     #[error("RPC rate limit exceeded: {0}")]
     Busy(String),
     #[error("rpc: can't find service {0}")]

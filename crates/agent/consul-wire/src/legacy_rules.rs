@@ -96,11 +96,13 @@ pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError
 /// Holds a token's ACL policies, and translates them to Consul's legacy format, which has only
 /// prefix rules.
 ///
-/// A rule for exactly the name `web` has to become a rule for the prefix `web`. The authorizer
-/// `by_all_rules` computes its access level. But that prefix also matches longer names, which the
-/// original rule did not. So we add a rule for `web` followed by each of the 256 possible bytes.
-/// The authorizer `by_prefixes` computes the access level of those rules, and ignores the token's
-/// exact-name rules.
+/// A rule for exactly the name `web` has to become a rule for the prefix `web`. But that prefix
+/// also matches longer names, which the original rule did not. So we add rules for the prefixes
+/// `weba`, `webb` and so on, one for each possible byte. The longest matching prefix wins, so these
+/// rules give the longer names their original access back.
+///
+/// `by_all_rules` computes the access for `web` itself. `by_prefixes`, which ignores the token's
+/// exact-name rules, computes the access for the added prefixes.
 struct Verdicts<'a> {
     policies: &'a [NamedRules],
     by_all_rules: Authorizer,

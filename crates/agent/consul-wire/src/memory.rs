@@ -75,8 +75,9 @@ pub fn count_reply(
     let transfer = Arc::new(Transfer::of(address));
     let mut reservation = budget.reservation(&transfer);
     if reply.is_of_write {
-        // The reply to a write must never be refused, or the client would repeat the write. So
-        // reserve its memory even if that exceeds the budget.
+        // Replies share a memory budget, and a reply that does not fit is normally replaced by an
+        // error. But this call may already have written data, and an error would make the client
+        // repeat the write. So reserve the reply's memory even if that exceeds the budget.
         reservation.server_is_done(bytes);
     } else {
         grow(&mut reservation, bytes)?;

@@ -27,7 +27,10 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Returns the reply of a method that has no result. This reply also follows an error header.
+    /// Returns the reply of an RPC method that has no result.
+    ///
+    /// A failed call gets this reply too. Every response consists of a header and a reply, even if
+    /// the header carries an error message.
     pub fn empty() -> Reply {
         Reply {
             start: vec![Marker::FixMap(0).to_u8()],

@@ -79,8 +79,8 @@ impl futures_util::AsyncRead for Socket {
     ) -> Poll<io::Result<usize>> {
         let is_all_sent = self.poll_send(context)?.is_ready();
         if is_all_sent {
-            // Free the write buffer, so that the next connection can reuse the memory while it is
-            // still in the processor's cache.
+            // Everything has been sent, so free the write buffer. The allocator can then give this
+            // memory to another connection while it is still in the processor's cache.
             self.unsent = Vec::new();
         }
         let mut buffer = ReadBuf::new(buffer);

@@ -18,8 +18,9 @@ use crate::server_answers::Need;
 pub enum LookupResult {
     /// The agent answers with this reply.
     Reply(Reply),
-    /// The agent answers with one record for each instance of a service and nothing else, so the
-    /// reply can be cached.
+    /// The agent answers with one record for each instance of a service, and nothing else. This
+    /// reply can be cached, because the cache needs to watch only that one service to notice when
+    /// the reply is outdated.
     Instances(Reply, AnswerSource),
     /// A recursor must be asked. If the agent's own reply ends in a CNAME that points outside its
     /// domain, this holds that reply and the target to resolve.
@@ -42,7 +43,9 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
         return LookupResult::Reply(refused());
     }
     let Some(local) = local else {
-        // The name is not one that this agent answers for.
+        // The name in the question is outside the agent's own DNS domains. Forward the question to
+        // the recursors if there are any, and refuse it otherwise. A zone transfer is not an
+        // ordinary lookup, so it is refused in either case.
         let is_forwarded = has_recursors && !is_zone_transfer;
         return if is_forwarded {
             LookupResult::Forward(None)

@@ -318,8 +318,11 @@ impl Responder {
         (body, Vec::new())
     }
 
-    /// Runs a prepared query on a server. Returns `None` if the call failed, or if no instance was
-    /// found and a datacenter that might have some did not answer.
+    /// Runs a prepared query on a server. Returns `None` if the call has failed.
+    ///
+    /// A prepared query can fail over to other datacenters. If it finds no instances and one of
+    /// those datacenters did not respond, this also returns `None`. An empty result would wrongly
+    /// tell the DNS client that there are no instances.
     async fn execute(&self, scope: &Scope, name: &str, client: IpAddr) -> Option<Execution> {
         // A prepared query belongs to one datacenter. A name that asks all datacenters, such as
         // `web.query.all.consul`, therefore finds no instances.
@@ -362,10 +365,11 @@ impl Responder {
             _ => or_anonymous(&caller, ask).await,
         };
         match outcome {
-            // A server answers `ServerCall::ExecuteForDns` with the variant `ExecutedForWatch`,
-            // despite its name. `dependencies.targets` lists the datacenters that the prepared
-            // query tried, with no index for those that did not respond. If one did not respond and
-            // no instances were found, report a failure instead of an empty result.
+            // The server has run the prepared query. It uses the variant `ExecutedForWatch` for DNS
+            // too, because that variant also lists the datacenters that the query tried, in
+            // `dependencies.targets`. Each comes with the Raft index of its response, or `None` if
+            // it did not respond. If one did not respond and no instances were found, report a
+            // failure instead of an empty result.
             Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
                 let has_unanswered_target = dependencies
                     .targets
@@ -378,9 +382,9 @@ impl Responder {
                 }
             }
             Ok(CallOutcome::Executed(Ok(found))) => Some(found),
-            // A query that the server reports as unknown or invalid has no instances.
-            // `UnknownRequest` comes from a server that is too old to support prepared queries at
-            // all.
+            // The remaining `Ok` values carry the server's error for a prepared query that is
+            // unknown or invalid. `UnknownRequest` comes from a server that is too old to support
+            // prepared queries at all. In both cases, answer that there are no instances.
             Ok(_) | Err(ClusterError::UnknownRequest) => Some(Execution::default()),
             Err(_) => None,
         }
@@ -398,7 +402,8 @@ pub struct UnansweredRequest {
     pub bytes: Vec<u8>,
     pub transport: Transport,
     pub client: IpAddr,
-    /// The result of trying to answer from memory, which says what to fetch or forward.
+    /// What the agent must do next for this DNS request: fetch the listed data from the Tribune
+    /// servers, or forward the question to the recursors.
     pub response: Response,
     pub shuffler: Shuffler,
 }

@@ -61,7 +61,9 @@ impl Source {
     }
 }
 
-/// Why the agent must not use its datacenter's catalog data to answer a DNS question.
+/// The reason why the agent considers its catalog data too outdated for DNS. While such a reason
+/// applies, DNS questions about the agent's own datacenter fail instead of getting possibly wrong
+/// addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outdated {
     /// There is no leader, and the data is older than `dns_config` allows.

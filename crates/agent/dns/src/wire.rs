@@ -248,11 +248,13 @@ fn without_txt(records: &[Record]) -> Vec<Record> {
     others.cloned().collect()
 }
 
-/// The limits and flags of an answer.
+/// The options for encoding a DNS answer: how large it may be, which header flags to set, and
+/// whether to compress names.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub bytes_max: usize,
-    /// An answer that is longer than this leaves out the TXT records of its additional section.
+    /// The additional section of an answer can hold TXT records with node metadata. The client did
+    /// not ask for them, so they are left out if the answer would be longer than this many bytes.
     pub bytes_with_texts_max: usize,
     pub answers_max: usize,
     /// True to set the truncation flag if answers are left out.

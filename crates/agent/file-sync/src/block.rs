@@ -144,8 +144,9 @@ impl Block {
     /// Waits until the watched keys and services have been read, and computes the content of the
     /// files from them.
     ///
-    /// A permanent error includes the version of the KV keys that caused it. A temporary error has
-    /// `None` instead.
+    /// If a retry cannot fix an error, such as a mistake in the template, the error comes with the
+    /// version of the KV keys. The sync status then shows that this version could not be applied. A
+    /// temporary error, such as an unreachable agent, comes with `None`.
     async fn desired_files(&mut self) -> Result<DesiredFiles, (Option<KeysVersion>, UpdateError)> {
         loop {
             // Look only for errors of the KV read here. Which services matter is known only after
@@ -218,12 +219,13 @@ impl Block {
             }
             self.inputs.follow_services(&used_services);
             if let Some(error) = self.inputs.error(&used_services) {
-                // The template is rendered from KV keys and from the instances of services, and one
-                // of those services could not be read.
+                // The template uses a service whose instances could not be read.
                 //
-                // If the agent refused the read, retrying will not help. Return the error with the
-                // version of the keys, so that the sync status shows that this version could not be
-                // applied. Any other error is temporary, so return it without a version.
+                // If the agent refused the read, retrying will not help. In that case, return
+                // `keys.version`, which identifies the current state of the KV keys, so that the
+                // sync status marks that state as failed. Any other error is temporary. It is
+                // returned with `None`, so that the status shows the error but marks nothing as
+                // failed.
                 let failed_version = error.is_refusal.then_some(keys.version);
                 return Err((failed_version, error.text.clone().into()));
             }
@@ -268,10 +270,10 @@ impl Block {
             let outcome = result.as_ref().copied().map_err(ToString::to_string);
             next_step = self.updater.next(step, outcome);
             match result {
-                // Writing the synced KV keys to files has failed. `self.updater.next` has therefore
-                // marked this version of the keys as failed in the sync status. But this error is
-                // temporary, and is not caused by the keys. Replace that status with one that has
-                // the error but blames no version.
+                // Writing the KV keys to files has failed, so `self.updater.next` has recorded in
+                // the sync status that the keys' current values cannot be applied. But this error
+                // is temporary, and is not caused by those values. Overwrite the status, so that it
+                // shows the error without marking the values as failed.
                 Err(error) if error.is_transient => self.fail(None, error),
                 Err(error) => self.last_error = error,
                 Ok(_) => self.last_error = UpdateError::default(),
@@ -378,9 +380,9 @@ impl Staged {
     }
 }
 
-/// Builds the error for a synced key that is missing from the cluster, although no deletion has
-/// been confirmed. The cluster may have lost its data, for example by being rebuilt. `path` is the
-/// directory of `folder`.
+/// Builds the error for a KV key that was synced to a file, and has since vanished from the cluster
+/// without evidence that someone deleted it. The cluster may have lost its data, for example by
+/// being rebuilt, so the files are kept as they are. `path` is the directory of `folder`.
 fn lost_key_error(lost: &LostKey, path: &Path, folder: &Folder) -> UpdateError {
     match lost {
         LostKey::Unconfirmed(_) => UpdateError {

@@ -64,8 +64,9 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Returns a summary of these keys without their values: their names, and the cluster and index
-    /// at which they were read.
+    /// Returns the names of these KV keys, and the cluster and index at which they were read. The
+    /// node saves this record of the keys that it holds in files. If a key vanishes later, the
+    /// record helps to tell a deliberate deletion from data loss in the cluster.
     pub fn held(&self) -> HeldKeys {
         let names = self.values.keys().cloned().collect();
         let origin = self.origin.clone();
@@ -87,13 +88,13 @@ pub struct ReadError {
 }
 
 impl ReadError {
-    /// Converts this failure to read KV keys or services to a value for
-    /// [`tribune_api::push::SyncStatus::failed`]. That field says which version of the KV keys
-    /// could not be written to files.
+    /// Returns the value of [`tribune_api::push::SyncStatus::failed`] for this error in reading KV
+    /// keys or services. That field says which version of the KV keys the node has failed to write
+    /// to its files.
     ///
     /// A temporary error yields `None`, because a retry may still succeed. If the agent has refused
-    /// access, no version of the keys can be written. That is reported as a special version with
-    /// index 0.
+    /// the read, for example because of ACLs, the node would fail with every version. That is
+    /// reported as a special version with index 0.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -354,8 +355,9 @@ impl Reader {
             keys: pairs,
         } = node_keys;
 
-        // Find out whether any of these keys came from a restored backup. If other keys are missing
-        // after a restore, that helps to decide whether they were deleted on purpose or lost.
+        // Find out whether any of the keys that we have just read came from a restored backup. If
+        // so, the backup covered our KV prefix. A synced key that is missing after the restore is
+        // then assumed to have been deleted on purpose, and not lost.
         //
         // A key came from a backup if it was created before `start_index`, the index of the
         // cluster's last restore. The range below is empty if the cluster was never restored

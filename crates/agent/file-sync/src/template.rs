@@ -32,7 +32,8 @@ const INSTRUCTIONS_MAX: u64 = 10_000_000;
 /// 200 from one address.
 const SERVICES_MAX: usize = 128;
 
-/// A template with its data.
+/// Everything that is needed to render one template: the path of the template file, and the KV keys
+/// and service instances that the template can read.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Job {
     pub path: PathBuf,
@@ -43,8 +44,11 @@ pub(crate) struct Job {
     pub services: HashMap<String, Json>,
 }
 
-/// A template's output, and the names of the services that the template asked for. The output is
-/// valid only if `Job::services` contained the data of all those services.
+/// A template's output, and the names of the services that the template asked for.
+///
+/// A service whose instances have not been fetched yet appears to the template as an empty list. If
+/// the template asked for such a service, the caller must discard the output, fetch the service,
+/// and render again.
 pub(crate) type Rendered = (Result<Bytes, String>, BTreeSet<String>);
 
 /// The names that a template has passed to `service()` so far.

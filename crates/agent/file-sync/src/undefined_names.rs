@@ -20,15 +20,17 @@ const NESTING_MAX: usize = 1000;
 /// for undefined values.
 #[derive(Clone, Copy)]
 enum Depth {
-    /// Each argument of the template filter or test must be defined, but the items inside a list or
-    /// map need not be. For example, `[typo] | first` is accepted even if `typo` is undefined. The
-    /// error comes later, when the template uses the undefined result.
+    /// Check only the arguments themselves, and not the items inside a list or map. That is enough
+    /// for a filter such as `first`, which merely passes an item on. If that item is undefined, the
+    /// template still fails when it uses the result.
     Arguments,
-    /// The items inside list and map arguments must be defined too. This is for filters that
-    /// compare the items or turn them into text, such as `tojson`.
+    /// Check the arguments, and also the items inside any list or map among them. An undefined
+    /// value there, such as a misspelled variable, is an error. This is for filters that compare
+    /// the items or turn them into text, such as `tojson`.
     Items,
-    /// Every item of the list must be defined, and must have the attribute if one is named. This is
-    /// for `join`, which puts all those values into its output.
+    /// Check every item of the list that the template passes to the filter. If the template also
+    /// names an attribute, as in `join(",", "port")`, every item must have that attribute. This is
+    /// for the filter `join`, which puts all of those values into its output.
     EachItem(AttributePosition),
     /// Rendering fails if no item of the list has the attribute that the template names, because
     /// that name is probably a typo. This is for filters such as `sort(attribute="port")`, where
@@ -91,9 +93,9 @@ pub(crate) fn refuse(environment: &mut Environment<'static>) {
         require_items(state, value)?;
         escape_formatter(out, state, value)
     });
-    // Each wrapper must call the built-in filter that it replaces, but minijinja does not export
-    // all of those as functions. So keep a copy of the environment that still has the originals,
-    // and call them by name there.
+    // Replace minijinja's filters and tests with wrappers, which reject undefined arguments and
+    // then call the original. minijinja does not export all of the originals as functions. So keep
+    // a copy of the environment that still has them, and call them by name there.
     let built_in = Arc::new(environment.clone());
     wrap_filters(environment, &built_in);
     wrap_tests(environment, &built_in);
@@ -130,9 +132,12 @@ fn wrap_tests(environment: &mut Environment<'static>, built_in: &Arc<Environment
     }
 }
 
-/// Makes `map`, `join`, `format` and `escape` fail on undefined arguments. These Jinja filters are
-/// wrapped separately because they call other filters or escape text. For that, they need the
-/// `State` of the template that is being rendered.
+/// Replaces the Jinja filters `map`, `join`, `format` and `escape` with versions that fail on
+/// undefined arguments.
+///
+/// `wrap_filters` does the same for the other filters, but runs them with a fresh minijinja
+/// `State`. These four need the `State` of the template that is being rendered, because they call
+/// other filters or escape text.
 fn wrap_stateful_filters(environment: &mut Environment<'static>) {
     for (name, depth, filter) in [
         (

@@ -27,8 +27,9 @@ pub trait AgentApi: Send + Sync {
     /// Sends a GET request for a path and query string. Any HTTP status is returned as `Ok`.
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>>;
 
-    /// Like `fetch`, but for requesting the load balancer's mesh certificate and the CA roots. An
-    /// implementation may send a different ACL token with these requests.
+    /// Like `fetch`, but for requesting the load balancer's mesh certificate and the CA roots. This
+    /// is a separate method so that a balancer inside an agent can use the agent's own ACL token
+    /// here, instead of the token with which it reads the catalog.
     fn fetch_identity(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
         self.fetch(target)
     }
@@ -125,8 +126,9 @@ impl Denial {
         let Error::Status { status: 403, body } = error else {
             return None;
         };
-        // Blocking an endpoint also blocks reading the same data from the change stream `/v1/feed`.
-        // That error has a different text, which names the setting `block_endpoints`.
+        // Find out whether the 403 is due to the agent's setting `block_endpoints`. Most endpoints
+        // then respond with the message `ENDPOINT_BLOCKED`. The change stream `/v1/feed` uses a
+        // message of its own, which names the setting.
         let is_blocked = body.contains(ENDPOINT_BLOCKED) || body.contains("block_endpoints");
         Some(if is_blocked {
             Denial::BlockedEndpoint

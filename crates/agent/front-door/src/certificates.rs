@@ -100,9 +100,10 @@ impl CertificateWork {
 
 impl Drop for CertificateWork {
     fn drop(&mut self) {
-        // Drop the ACME client. `self.acme` is shared with any `CertificateWork` that replaces this
-        // one. So drop the old `CertificateWork` before starting a new one, or this line would
-        // remove the new ACME client.
+        // Drop the ACME client. It lives in a shared slot, so that the load balancer's status page
+        // can read it across reloads. The next `CertificateWork` uses the same slot, so it must be
+        // started only after this one has been dropped. Otherwise this line would remove the new
+        // client.
         self.acme.lock().take();
     }
 }

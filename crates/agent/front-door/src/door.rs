@@ -220,7 +220,8 @@ impl FrontDoor {
         let has_acme_block = new.tls.acme.is_some();
         let is_tls_unchanged = old.tls == new.tls
             && old.listeners == new.listeners
-            // The files that the `acme` block names may have changed, even if the block has not.
+            // Also restart the certificate tasks if a file that the `acme` settings refer to has
+            // changed on disk since the ACME client read it.
             && self.acme.is_current(has_acme_block);
         let restart_result = if is_tls_unchanged {
             Ok(())
@@ -317,9 +318,9 @@ impl FrontDoor {
         result
     }
 
-    /// Restarts the load balancer's background tasks that order and monitor TLS certificates. Also
-    /// restarts the task that reports broken routes to the cluster, because it is stored in
-    /// `CertificateWork` too.
+    /// Restarts all background tasks of the load balancer's `CertificateWork`. These are the tasks
+    /// that order and monitor TLS certificates, and the task that reports broken routes to the
+    /// cluster.
     fn start_certificate_work(&mut self) -> Result<(), Failure> {
         drop(self.take_certificate_work());
         let settings = self.scope.borrow().settings.clone();

@@ -186,8 +186,12 @@ fn report(edge: &Edge, Problems { failures, delays }: Problems) -> Option<Routin
     })
 }
 
-/// Returns the warnings about refused routing tags. Services for which `allowed_hosts` permits no
-/// host are skipped, since the operator has excluded them on purpose.
+/// Returns the warnings about service tags from which the load balancer has refused to build a
+/// route.
+///
+/// The setting `allowed_hosts` lists, for each service, the hosts that its tags may route. A
+/// service that may route no host at all gets no warnings, since the operator has excluded it on
+/// purpose.
 fn refused_tag_warnings(table: &Table) -> Vec<&Warning> {
     let allowed = table.settings().tags.allowed_hosts.as_ref();
     let is_wanted = |service: &str| {

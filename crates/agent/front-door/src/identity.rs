@@ -33,7 +33,8 @@ struct FetchState {
     has_succeeded: bool,
     /// The error of the last attempt, if it failed.
     error: Option<String>,
-    /// Why the agent denied the last attempt, if it did.
+    /// If the agent answered the last request for the certificate or the CA roots with status 403,
+    /// the reason for that.
     denial: Option<Denial>,
 }
 

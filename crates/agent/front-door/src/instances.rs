@@ -184,8 +184,9 @@ impl Follower<'_> {
 
     /// Looks up `nodes` in the catalog, and returns those that have left the cluster.
     ///
-    /// If a lookup fails, the node is assumed to have left. This covers a shutdown of the agent
-    /// that we query: its node does leave the cluster, but the agent is gone before we can ask.
+    /// If a lookup fails, the node is assumed to have left. The typical cause is that the agent
+    /// which we query is itself leaving the cluster: we see its instances vanish, but it has shut
+    /// down before we can ask about its node.
     async fn left_nodes(&self, nodes: BTreeSet<String>) -> BTreeSet<String> {
         let mut left = BTreeSet::new();
         for node in nodes {

@@ -79,10 +79,13 @@ impl Backend<'_> {
         let Some(mut endpoints) = answers.endpoints.clone() else {
             return true;
         };
-        // `join_instances` copies the health of each service instance to its sidecar. A sidecar
-        // whose instance is not in the list is then used only if no other is available. Skip this
-        // step if the list is empty. The instances may simply not have been read yet, and every
-        // sidecar would be penalised.
+        // The load balancer connects to sidecars, but must respect the health of the service
+        // instances behind them. `join_instances` copies each instance's health to its sidecar. It
+        // also marks any sidecar whose instance is missing from `answers.instances`, so that the
+        // balancer uses it only as a last resort.
+        //
+        // Skip this if `answers.instances` is empty. The instances may not have been read yet, and
+        // every sidecar would get that mark.
         if !answers.instances.is_empty() {
             join_instances(&mut endpoints, &answers.instances);
         }

@@ -167,9 +167,10 @@ impl Observer {
             self.add_backends(&mut report, route, question.split_url().host);
             report.obstacle = self.missing_auth_server(route).unwrap_or_default();
         }
-        // If the outcome depends on routes from service tags, and the load balancer has not read
-        // the catalog yet, a real request would get a 503 before any other problem mattered. So
-        // report that reason, instead of any reason found above.
+        // `report.obstacle` tells the operator why a request for this URL would fail. If the URL's
+        // route would come from service tags, and the load balancer has not read the catalog yet, a
+        // real request would get a 503 before any other problem mattered. So in that case,
+        // overwrite `report.obstacle` with this reason.
         let depends_on_tags = match matched_route {
             Some(route) => !matches!(route.origin, Origin::Settings { .. }),
             None => explanation.outcome == Outcome::NoRoute,
@@ -300,7 +301,9 @@ fn route_of<'a>(table: &'a Table, row: &RouteRow) -> Option<&'a Route> {
     })
 }
 
-/// True if the instance is in use, or is only paused for a while after it has failed.
+/// True if the load balancer may send requests to this instance. That includes an instance that is
+/// ejected for a while after failed requests, because the balancer still uses it if no other
+/// instance is left.
 fn may_get_requests(instance: &BalancedInstance) -> bool {
     let is_in_use = instance.out.is_empty();
     is_in_use || is_ejected(instance)

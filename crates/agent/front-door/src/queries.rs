@@ -69,15 +69,20 @@ impl Default for QueryLimit {
 }
 
 impl QueryLimit {
-    /// Waits until a service may poll again: for `POLL_PAUSE`, and then for its turn among the
-    /// polls of all services.
+    /// Waits until the load balancer may ask the agent again for the instances of one service. This
+    /// is for services that the balancer polls, because it has no connection to spare for a
+    /// blocking query.
+    ///
+    /// The function sleeps for `POLL_PAUSE`. It then waits longer if necessary, so that all
+    /// services together stay within `POLLS_PER_SECOND_MAX`.
     async fn wait_for_turn(&self) {
         sleep(POLL_PAUSE).await;
-        // Warn if the load balancer follows more services than it has permits for blocking queries.
+        // The load balancer can watch only a limited number of services with blocking queries. It
+        // polls any further services, and so sees their changes later. Warn once if the limit has
+        // been reached.
         //
-        // During a reload, the old and the new task for one service can briefly both hold a permit,
-        // so the permits can run out for a moment. Checking only after the sleep above gives the
-        // old tasks time to end, and avoids a false warning.
+        // During a reload, the old and the new task for one service can briefly both count against
+        // the limit. The sleep above gives the old tasks time to end, which avoids a false warning.
         if self.blocking.available_permits() == 0 {
             self.warning.call_once(|| {
                 tracing::warn!(
@@ -124,7 +129,10 @@ impl<'a> Queries<'a> {
         self.read(self.poll_target.clone()).await
     }
 
-    /// Sends a request that does not wait for a change, within the limit on concurrent polls.
+    /// Sends a non-blocking request to the agent.
+    ///
+    /// If this service has no connection reserved for blocking queries, it shares a few connections
+    /// with other services. The request then waits until one of those is free.
     pub async fn read(&self, target: String) -> Result<Fetched, Error> {
         let _poll_permit = match self.polling_limit() {
             Some(limit) => limit.polls.acquire().await.ok(),
@@ -133,10 +141,13 @@ impl<'a> Queries<'a> {
         self.api.fetch(target).await
     }
 
-    /// Decides whether this service must be polled, and if so, returns the limits for polling.
+    /// Decides how the load balancer keeps this service's instances up to date. Returns `None` if
+    /// it may use blocking queries. Otherwise it must poll the agent, and this returns the limits
+    /// for polling.
     ///
-    /// Returns `None` if the service may use blocking queries instead. That is the case if it holds
-    /// or can acquire a permit for them, or if the agent runs in this process.
+    /// Each blocking query occupies a connection, and the agent accepts only so many. So a service
+    /// needs a permit from `limit.blocking`, which it then keeps. A balancer inside the agent's
+    /// process uses no connections, and needs no permit.
     fn polling_limit(&self) -> Option<&'a QueryLimit> {
         let limit = self.api.query_limit()?;
         if self.blocking_permit.get().is_some() {

@@ -48,7 +48,9 @@ pub(crate) struct Progress {
     pub problem: watch::Sender<Option<Arc<CatalogError>>>,
 }
 
-/// Applies catalog updates to its copy of the catalog, and passes the changes to the proxy.
+/// Keeps a load balancer's route table in step with the tags of services. It applies each catalog
+/// update to `mirror`, a local copy of the catalog. It then passes the changed services to `edge`,
+/// which holds the route table.
 struct Follower {
     edge: Edge,
     progress: Arc<Progress>,

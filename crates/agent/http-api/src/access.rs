@@ -185,7 +185,9 @@ pub async fn run(
         return Err(error);
     };
     if ROUTES_WITH_BRIEF_DENIAL.contains(&route.pattern) {
-        // This kind of denial is borrowed only for its text, the bare "Permission denied".
+        // On these routes, Consul responds with just "Permission denied", without naming the
+        // missing permission. `Denial::ServersOnly` happens to have exactly that message, so reuse
+        // it.
         error.text = Denial::ServersOnly.to_string().into();
     }
     if !has_token {
@@ -194,8 +196,8 @@ pub async fn run(
     Ok(with_reason(error.into(), &missing))
 }
 
-/// Returns true if a denied read on this route still gets the metadata headers of a read, such as
-/// `X-Consul-KnownLeader`.
+/// Returns true if a read on this route gets headers such as `X-Consul-KnownLeader` even when ACLs
+/// deny it. The choice of routes imitates Consul.
 fn denial_has_meta(route: &Route) -> bool {
     !route.pattern.starts_with("/v1/kv/") && !route.pattern.starts_with("/v1/agent/")
 }
@@ -322,10 +324,13 @@ fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
     let need = match permission {
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
-        // Work out which permission this request needs, for the statistics on requests without a
-        // token. ACL rules for sessions are written per node name, but the URL has only a session
-        // id. This agent's node is the best guess, because a session belongs by default to the node
-        // of the agent that created it.
+        // The agent records which permissions requests without a token need, so that an operator
+        // can see what a default policy of `deny` would block. The record is only informational,
+        // and does not decide on access.
+        //
+        // ACL rules for sessions are written per node name, but the URL has only a session id. This
+        // agent's node is the best guess, because a session belongs by default to the node of the
+        // agent that created it.
         Permission::Named([Resource::Session], access) => {
             Resource::Session.need(access, &api.config.node.name)
         }

@@ -14,8 +14,9 @@ pub struct Meta {
     pub known_leader: bool,
     pub last_contact_ms: u64,
     /// True if a Consul agent would serve this read from its streaming cache. Consul then reports
-    /// no known leader and a last contact of 0. Tribune does the same, but reports the real last
-    /// contact if the cluster has no leader.
+    /// no known leader and a last contact of 0, and Tribune sends the same headers for
+    /// compatibility. If the cluster really has no leader, Tribune reports the true last contact,
+    /// so that clients can tell how stale the data is.
     pub is_streamed: bool,
     /// True if rows were left out because the token may not read them.
     pub is_filtered: bool,

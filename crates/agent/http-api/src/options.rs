@@ -99,8 +99,9 @@ pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
     })
 }
 
-/// Parses the options of a write that is recorded in the history of keys, with its reason and its
-/// client's address. For a client on loopback, the agent's advertised address is recorded.
+/// Parses the options of a write to KV keys, and adds two details for the keys' change history: the
+/// query parameter `reason`, and the client's IP address. A loopback address would not show which
+/// machine the write came from, so the agent's advertised address is recorded in its place.
 ///
 /// # Errors
 /// 400 if `reason` is too long, or if the request specifies a namespace or a partition.

@@ -37,8 +37,9 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// After relaying a request to another agent through the leader, this agent polls the leader for
 /// the answer at this interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A gossip event tells an agent that the leader holds a request for it. The sender repeats the
-/// event at this interval until the request is answered.
+/// To send a request to another agent, this agent leaves the request with the leader, and tells the
+/// other agent by a gossip event to fetch it. Gossip events can get lost, so this agent repeats the
+/// event at this interval until it has the answer.
 const EVENT_INTERVAL: Duration = Duration::from_secs(3);
 /// The TTL of the check that drains a service instance. The check is in the warning state, which
 /// makes load balancers prefer other instances. The TTL is so long that it never expires.
@@ -71,7 +72,10 @@ pub async fn ask(
     let polling = async {
         let mut next_event_at = Instant::now();
         loop {
-            // Repeating the same request is how this agent polls the leader for the answer.
+            // The first `Relay::Ask` leaves our request with the leader, from where the target
+            // agent fetches it. That agent later gives its answer to the leader, which cannot
+            // connect to us. So we keep sending the same `Relay::Ask` until the leader replies with
+            // the answer.
             let outcome = signal(api, Relay::Ask(request.clone()), caller.clone()).await?;
             if let SignalOutcome::Relayed(Some(answer)) = outcome {
                 return Ok(answer);
@@ -200,8 +204,10 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
         NodeWork::LoadBalancers if !is_for_node => return json(&proxy_status(api, id)),
         NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
         NodeWork::Maintain { enable, reason } => {
-            // An instance's maintenance check is written with the token that registered the
-            // instance, so the request needs no token of its own.
+            // Maintenance mode adds a health check, and the agent needs an ACL token to write that
+            // check to the catalog. For the whole node, use the agent's own token. For a service
+            // instance, pass `Anonymous`, which makes the agent use the token with which the
+            // instance was registered.
             let (service, token) = if is_for_node {
                 (None, api.security.access.agent_token())
             } else {

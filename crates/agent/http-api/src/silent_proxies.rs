@@ -28,8 +28,9 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 /// are more, all of the agent's proxies are treated as sending no statistics.
 const LISTED_PROXIES_MAX: usize = 12;
 
-/// The running proxies of one agent that do not report their traffic, because they are not
-/// connected to the agent, lack a valid token, or are Envoy proxies.
+/// The running mesh proxies of one agent from which that agent gets no traffic statistics. Only
+/// Tribune's own proxy sends these statistics, so this includes every Envoy. It also includes
+/// proxies that are not connected to the agent, or lack a valid token.
 #[derive(Debug, PartialEq, Eq)]
 enum SilentProxies {
     All,
@@ -156,9 +157,10 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
         if !is_in_pool {
             return;
         }
-        // This loop keeps the gossip tag up to date that lists which of this agent's mesh proxies
-        // send no traffic statistics. If the agent has no proxies at all, there is nothing to poll,
-        // so wait until its registered services change.
+        // This loop regularly checks which of this agent's mesh proxies send no traffic statistics,
+        // and publishes the result in a gossip tag. `tag` is `None` only if the agent has no
+        // proxies at all. In that case, skip the regular checks, and sleep until the agent's
+        // registered services change.
         let has_proxies = tag.is_some();
         if !has_proxies && changes.changed().await.is_err() {
             return;
@@ -167,8 +169,9 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     }
 }
 
-/// For each agent of a datacenter, the mesh proxies that do not report their traffic, according to
-/// the agent's gossip tag. The key is the node name in lower case.
+/// Mesh proxies normally send traffic statistics to their agent, and each agent announces by gossip
+/// which of its proxies send none. This holds those announcements for one datacenter. The key is
+/// the agent's node name in lower case.
 pub struct Announcements(HashMap<String, (NodeId, SilentProxies)>);
 
 impl Announcements {

@@ -39,7 +39,9 @@ pub async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node = call.name_or(messages::MISSING_NODE_NAME).ok();
-    // Deregistering may end sessions of the node. The audit log names the keys deleted with them.
+    // Deregistering can end sessions of the node, and ending a session can delete the KV keys that
+    // it has locked. The audit log must list those keys. So note the index of the session table
+    // first, and ask afterwards which keys have been deleted since.
     let cause = || node.map(|node| EndCause::Nodes(vec![node.into()]));
     let ending_sessions = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
     let reply = run(&api, &call, NodeWork::Deregister).await;

@@ -18,8 +18,9 @@ const WAIT_MIN: Duration = Duration::from_secs(3);
 /// An agent that reaches no server announces this with the `CUT_OFF` gossip tag. Before it does so,
 /// it waits this long for each member of the gossip pool, in addition to `WAIT_MIN`.
 ///
-/// If the servers have really failed, the wait lets gossip detect that first, which takes longer in
-/// a larger pool. Otherwise every agent would set the tag needlessly.
+/// The tag is meant for a fault on the agent's side, and is not set if gossip reports that all
+/// servers are down. The wait gives gossip time to detect failed servers, which takes longer in a
+/// larger pool.
 const WAIT_PER_MEMBER: Duration = Duration::from_millis(30);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// An agent that cannot reach any server announces this with the `CUT_OFF` gossip tag, after a

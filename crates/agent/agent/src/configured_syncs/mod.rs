@@ -26,8 +26,11 @@ pub struct FileSyncs {
 }
 
 impl FileSyncs {
-    /// Registers the gauge `sync.failed`, which counts the configuration's `sync` blocks that have
-    /// failed. The blocks are started later, by `replace`.
+    /// Creates a `FileSyncs` that runs nothing yet. Call `replace` to start a task for each `sync`
+    /// block of the configuration.
+    ///
+    /// This also registers the gauge `sync.failed`, which counts the blocks that have failed to
+    /// update their files.
     pub fn new(handle: Arc<ApiHandle>) -> FileSyncs {
         let api = handle.api();
         let ending = api.lifecycle.ending.clone();

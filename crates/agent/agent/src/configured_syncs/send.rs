@@ -74,8 +74,8 @@ pub async fn run(
 /// this node writes KV keys to files.
 fn needs_early_retry(result: &Result<SignalOutcome, ClusterError>, has_syncs: bool) -> bool {
     match result {
-        // Any outcome but `Done` asks this node to send its status report again soon. For example,
-        // the cluster may not have recorded the key prefixes of this node's `sync` blocks yet.
+        // The leader has answered the status report. With any answer but `Done`, it asks this node
+        // to send the report again soon, for example because it could not store the report.
         Ok(outcome) => *outcome != SignalOutcome::Done,
         Err(ClusterError::Denied(_)) => false,
         // The servers do not support status reports yet, for example during an upgrade. If this

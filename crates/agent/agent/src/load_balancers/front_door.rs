@@ -39,7 +39,8 @@ impl PreparedFrontDoor {
         Ok(front_door)
     }
 
-    /// Changes a running front door, and moves the listeners that it replaces to `draining`.
+    /// Applies these settings to `front_door`, a running load balancer with a route table. Any
+    /// listener that gets replaced is moved to `draining`, where it completes its open requests.
     pub fn apply_to(
         self,
         front_door: &mut FrontDoor,

@@ -23,9 +23,11 @@ use super::front_door::PreparedFrontDoor;
 use super::observers::FrontDoorObserver;
 use super::plain::{self, Plain};
 
-/// A running load balancer. A front door has a route table, built from its settings and from the
-/// tags of services. A plain balancer has none, because a table would make each request cost more.
-/// See ADR 39.
+/// A running load balancer, of one of two kinds.
+///
+/// A `FrontDoor` looks each request up in a route table, which it builds from its settings and from
+/// the tags of services. A `Plain` balancer picks the service by a few simple rules in its
+/// settings. It has no route table, which makes each request cheaper. See ADR 39.
 pub(super) enum Balancer {
     Plain(Box<Plain>),
     FrontDoor(Box<FrontDoor>),
@@ -37,7 +39,8 @@ impl Balancer {
     pub fn needs_reload(&self, settings: &LoadBalancer) -> bool {
         match self {
             Balancer::Plain(plain) => plain.have_tls_files_changed(settings),
-            // A front door rereads its files and reopens its log on every reload.
+            // Update this kind of load balancer on every configuration reload, so that it rereads
+            // its files and reopens its log.
             Balancer::FrontDoor(_) => true,
         }
     }
@@ -77,7 +80,8 @@ impl Balancer {
     pub fn stop(self) -> Stopping {
         match self {
             Balancer::Plain(plain) => Stopping {
-                // A plain balancer never acquires locks in the cluster.
+                // Load balancers take locks in the cluster for shared work, such as ordering a TLS
+                // certificate. The `Plain` kind does no such work, so it has no locks to release.
                 release_locks: boxed(std::future::ready(())),
                 listeners: plain,
             },
@@ -150,7 +154,8 @@ pub(super) struct Description<'a> {
     /// The `listen` setting as the user wrote it, such as `:8080`. This is `None` for a balancer
     /// with a route table, whose configuration holds a list of parsed addresses instead.
     pub written_address: Option<&'a str>,
-    /// Whether the balancer has a route table. The status lists such balancers last.
+    /// True if the load balancer looks requests up in a route table. The agent uses this as a sort
+    /// key when its HTTP API lists the balancers.
     pub has_route_table: bool,
 }
 

@@ -17,7 +17,7 @@ use super::lifecycle::{Description, is_same_kind};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ListenerPosition {
     pub balancer: usize,
-    /// The index among the addresses of the balancer.
+    /// The position of this listener among the listeners of its load balancer, counted from 0.
     pub listener: usize,
 }
 
@@ -83,11 +83,14 @@ fn listeners<'a>(configs: impl Iterator<Item = &'a BalancerConfig>) -> Vec<Liste
     listeners
 }
 
-/// How weak a new listener's claim to an old listener's socket is. The lowest rank wins, and the
-/// fields are compared from the first to the last.
+/// Rates a pair of a new listener and a running listener, whose socket the new one could reuse
+/// after a configuration reload. If several listeners have the same configured address, the pair
+/// with the lowest rank is chosen first. The fields are compared from the first to the last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// The optional balancer gets a fixed port only if no other balancer wants that port.
+    /// True if the new listener has a fixed port and belongs to an optional load balancer, which is
+    /// one that the agent can run without. Such a listener gets the socket only if no other
+    /// balancer wants it.
     must_give_way: bool,
     has_other_kind: bool,
     has_other_name: bool,

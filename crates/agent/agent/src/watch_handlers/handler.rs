@@ -67,7 +67,8 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
             skip_verify: http.tls_skip_verify,
         },
     };
-    // No registered check stands behind this request, so `check` and `generation` are placeholders.
+    // A watch's HTTP handler is called by the same code that runs HTTP health checks, so it needs a
+    // `ProbeRequest`. No health check is involved, so `check` and `generation` are placeholders.
     ProbeRequest {
         check: "watch".to_owned().into(),
         generation: 0,

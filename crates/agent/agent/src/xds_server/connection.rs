@@ -131,8 +131,9 @@ impl Connections {
         let handshake = h2::server::Builder::new()
             .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
             .max_header_list_size(HEADER_BYTES_MAX)
-            // The connection's window is the sum of all stream windows, so that no stream waits
-            // for another, even if all of them open or close at once.
+            // Make the connection's flow-control window as large as the windows of all its streams
+            // together. Unread data on some streams then cannot use up the window and block the
+            // other streams.
             .initial_connection_window_size(STREAMS_PER_CONNECTION_MAX * STREAM_WINDOW_BYTES)
             .max_send_buffer_size(SEND_BUFFER_BYTES)
             .data_frame_budget(SMALL_FRAMES_BYTES_MAX)

@@ -254,8 +254,9 @@ struct Stream<'a> {
     is_token_replaced: bool,
     /// If the xDS client has rejected a configuration, the time at which the agent sends it again.
     retry_at: Option<Instant>,
-    /// When to run the proxy's health check ahead of its schedule. This is set to shortly after the
-    /// proxy accepts a configuration, which gives the proxy time to open its listeners.
+    /// When to run the proxy's health check ahead of its schedule, so that a proxy that has become
+    /// ready gets traffic sooner. This is set to shortly after the proxy accepts a configuration,
+    /// which gives the proxy time to open its listeners.
     listens_at: Option<Instant>,
 }
 
@@ -294,21 +295,20 @@ impl Stream<'_> {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
                     // This mesh proxy connected with the agent's default token, which has since
-                    // been replaced. In that situation, the agent ends the proxy's subscription as
-                    // soon as it has verified that the new token is allowed to run the proxy. Tell
-                    // the proxy to reconnect, so that it uses the new token.
+                    // been replaced. Once the agent has verified that the new token may run the
+                    // proxy, it stops the updates that use the old token, and we get an `Err` here.
+                    // End the stream, so that the proxy reconnects with the new token.
                     Err(_) if self.is_token_replaced => return Err(token_replaced()),
                     changed => changed?,
                 },
                 () = &mut self.token_replacement, if !self.is_token_replaced => {
                     // The client connected with the agent's default token, and that token has just
-                    // been replaced. End the stream, so that the client reconnects and uses the new
-                    // token.
+                    // been replaced. Unless the client is a mesh proxy, end the stream, so that the
+                    // client reconnects and uses the new token.
                     //
-                    // A mesh proxy needs `service:write` to reconnect, and without a stream it
-                    // would miss changes of intentions. So its stream is not ended here. It ends
-                    // later if the agent finds that the new token has this permission, and
-                    // otherwise stays open.
+                    // A mesh proxy could not reconnect if the new token lacks `service:write`, and
+                    // would then miss changes of intentions. So its stream stays open until the
+                    // agent has verified that the new token has this permission.
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }
@@ -328,7 +328,9 @@ impl Stream<'_> {
                     self.subject.report_listening().await;
                 }
             }
-            // Subscribe to the services that the client wants now, and drop the others.
+            // The xDS client may have changed which services it requests. Start watching the
+            // configuration and instances of any new services, and stop watching those that it has
+            // dropped.
             self.subject.follow(&self.session)?;
         }
     }

@@ -33,7 +33,7 @@ use super::status::{Code, Status};
 pub(super) const SERVICES_MAX: usize = 65_536;
 /// The most services that one xDS stream may subscribe to, if the client is Envoy or has sent a
 /// wildcard request for clusters. These clients may need every service in the catalog, so their
-/// limit is high. It equals the limit on the resource names of one type in a stream.
+/// limit is high. All other clients have the lower limit `NAMED_SERVICES_MAX`.
 const SERVICES_PER_STREAM_MAX: usize = 8192;
 /// The most services that one xDS stream may subscribe to if its client requests each service by
 /// name, as a gRPC program does. Each service takes about 40 kB of memory.
@@ -100,8 +100,8 @@ struct UpdateSource {
     /// The xDS resources that were computed from `inputs`.
     snapshot: Snapshot,
     /// All xDS clients together may hold at most `SERVICES_MAX` subscriptions to services, and each
-    /// subscription holds one permit of a shared semaphore. This is `None` for the subscription of
-    /// a mesh proxy, which does not count towards the limit.
+    /// subscription holds one permit of a shared semaphore. This is `None` for a mesh proxy,
+    /// because a proxy subscribes to its own configuration and not to individual services.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -226,8 +226,9 @@ impl Subject {
         }
 
         let clusters = direct.wanted_clusters(session, &self.sources);
-        // Collect the services that the xDS client needs. This client is not a mesh proxy, so every
-        // xDS resource that it requests has the same name as a service.
+        // Collect the services that the xDS client needs. The client connects to services directly,
+        // as a gRPC program does. For such clients, Tribune names each xDS resource after its
+        // service, so the requested resource names are service names.
         let mut wanted = requested_names(session);
         wanted.extend(clusters.iter().cloned());
 
@@ -348,8 +349,9 @@ impl Subject {
             self.caller.clone(),
             Report::Listening(self.id.clone()),
         );
-        // Ignore errors: this call only makes the proxy's health check run early, and the check
-        // still runs at its usual time.
+        // `report` tells the agent that the proxy is listening, so that the agent runs the proxy's
+        // health check early. Ignore a failure, because the check then still runs at its usual
+        // time.
         async { drop(report.await) }
     }
 }

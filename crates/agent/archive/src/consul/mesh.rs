@@ -44,7 +44,8 @@ const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
 const EXPORTED_ROOT: &str = "ExportedRootID";
 /// The CA settings that hold the active root's key and certificate.
 const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
-/// The reason that an import gives for leaving out the archive's CA.
+/// The message for the operator when Tribune imports a Consul snapshot, but cannot take over the
+/// certificate authority (CA) in it, for example because that CA uses an RSA key.
 const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
                         key is taken over";
 
@@ -100,8 +101,10 @@ struct ConfigRecord {
     #[serde(rename = "ClusterID")]
     cluster_id: String,
     provider: String,
-    /// The names of the settings that an export added only for Consul's sake. An import removes
-    /// them again, so that the API does not show them. Consul skips this field.
+    /// When Tribune exports a snapshot for Consul, it adds the root's key and certificate to the CA
+    /// settings, because Consul reads them from there. This lists the names of the added settings,
+    /// so that Tribune can remove them if it imports the snapshot again. The API would otherwise
+    /// show them as settings that the operator made. Consul ignores this field.
     added_by_tribune: Vec<String>,
     config: RawConfig,
 }

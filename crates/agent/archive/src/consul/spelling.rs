@@ -80,9 +80,10 @@ fn respell<Id: Clone + Default + Ord>(
     to_lowercase: fn(&Id) -> Id,
 ) {
     let lowercase = to_lowercase(id);
-    // If `known` contains `id` with exactly this upper and lower case, leave `id` unchanged. An
-    // archive exported by Tribune may contain several ids that differ only in case, and the search
-    // below could pick the wrong one.
+    // `id` refers to a service or check of the archive, but may spell its id in the wrong case.
+    // `known` holds the ids that really exist. If one of them matches `id` exactly, there is
+    // nothing to correct. The case-insensitive search below could even pick the wrong one, because
+    // an archive exported by Tribune may contain several ids that differ only in case.
     if known.contains(&(lowercase.clone(), id.clone())) {
         return;
     }

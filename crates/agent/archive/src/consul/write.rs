@@ -49,12 +49,11 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
-/// The number of KV keys that each get their own tombstone in an export to Consul. The export
-/// writes tombstones for keys that still exist, only to keep the index of a key listing from going
-/// backwards after a restore (see `Tombstones`).
+/// An export to Consul writes artificial tombstones for KV keys (`Tombstones` explains why). Up to
+/// this number of keys get one tombstone each. After that, the export writes only one per
+/// directory, such as `a/b/`.
 ///
-/// Once this limit is reached, the export writes only one tombstone per directory, such as `a/b/`.
-/// Consul takes about as long to restore a tombstone as a key, so more would slow the restore.
+/// The limit exists because Consul takes about as long to restore a tombstone as a key.
 const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
 
 /// An archive that has been converted to Consul's format. Its [`losses`] describe, in one sentence
@@ -189,12 +188,15 @@ fn write_records(
     })
 }
 
-/// The KV keys for which an export to Consul writes a tombstone, although the keys still exist.
+/// The existing KV keys for which an export to Consul writes an artificial tombstone.
 ///
 /// Consul computes the index of a key listing as the highest index among the keys and tombstones
-/// under the prefix. An archive does not hold the keys that were deleted earlier. After a restore,
-/// the index of a listing could therefore go backwards, and a watch would miss a deletion. To
-/// prevent that, the export adds artificial tombstones that have the archive's own index.
+/// under the prefix. Our archive has no record of deleted keys. After a restore, the index of a
+/// listing could therefore go backwards, and a watch would miss a deletion.
+///
+/// To prevent that, the export writes a tombstone for at least one key in each directory, and gives
+/// it the index of the archive itself. A listing that includes such a key then has at least that
+/// index.
 ///
 /// Source: blocking queries of Consul 1.8.7 after a restore.
 #[derive(Default)]
@@ -235,7 +237,8 @@ impl Tombstones {
     }
 }
 
-/// Describes the loss, if a token or role has templated policies and Consul `version` has none.
+/// Returns a warning for an export to Consul, if the token or role `row` has templated policies and
+/// Consul `version` does not support them.
 fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
     let has_template = row
         .grants()

@@ -96,8 +96,9 @@ impl Method {
     /// Returns the name of a setting, such as `BoundAudiences`, that is meant to restrict who can
     /// log in but has no effect for this type of auth method.
     ///
-    /// `Method::of` deliberately does not check this, because it would then reject methods that are
-    /// already stored with such a setting.
+    /// The HTTP endpoint that writes auth methods calls this, and refuses such a setting. The check
+    /// is not part of parsing an auth method, because methods that are already stored with such a
+    /// setting must remain usable.
     pub fn ignored_limit(&self) -> Option<&'static str> {
         if self.details.kind != "kubernetes" {
             return None;

@@ -28,8 +28,11 @@ use crate::environment::Environment;
 use crate::settings::base_url;
 use crate::{Addresses, CloudError, SearchLog};
 
-/// Searches the configured region. If that region comes from the environment or the profile and
-/// yields no agents, the region of this machine is searched as well.
+/// Searches AWS for the addresses of agents to join.
+///
+/// The region to search may come from an environment variable or the AWS profile, instead of the
+/// `retry_join` entry. Those settings may be meant for another program. So if they lead to no
+/// agents, the region in which this machine runs is searched as well.
 pub(crate) async fn discover(
     join: &CloudJoin,
     environment: &Environment,
@@ -49,10 +52,13 @@ pub(crate) async fn discover(
             Err(error) => return Err(error),
         };
 
-    // The configured region may have been meant for another program, so the code below falls back
-    // to the region in which this machine runs. Skip that fallback if the region comes from
-    // `AWS_REGION` and AWS merely has an outage there. That variable is usually set for the agent
-    // on purpose, and an outage is no sign that the region is wrong.
+    // A region from an environment variable or the AWS profile may be meant for another program. So
+    // if the search there has failed or found no agents, the code below also searches the region in
+    // which this machine runs.
+    //
+    // Skip that second search if the region comes from `AWS_REGION` and AWS merely has an outage
+    // there. That variable is usually set for the agent on purpose, and an outage is no sign that
+    // the region is wrong.
     let has_outage = configured_result.as_ref().is_err_and(CloudError::is_outage);
     if has_outage && has_region_variable(environment) {
         return configured_result;

@@ -61,9 +61,10 @@ impl SharedFiles {
             if name != "default" {
                 log.ignore(variable, SettingsError::NoProfile(name.to_owned()));
             }
-            // The profile that the variable names does not exist. For `AWS_PROFILE`, use no profile
-            // at all. For `AWS_DEFAULT_PROFILE`, fall back to the profile `default`, as the AWS
-            // tools that ignore this variable would.
+            // The environment variable `variable` names a profile that does not exist. If it is
+            // `AWS_PROFILE`, the user has asked for that profile and no other, so return an empty
+            // one. Some AWS tools ignore the other variable, `AWS_DEFAULT_PROFILE`, so in its case
+            // use the profile `default`, as they would.
             if variable == "AWS_PROFILE" {
                 return Profile::default();
             }

@@ -25,8 +25,8 @@ enum RegionSource {
     /// The region is given in the `retry_join` entry.
     Entry,
     /// The region comes from the environment variable or AWS profile key with this name. That
-    /// setting may be meant for other programs, so this machine's own region is tried as a
-    /// fallback.
+    /// setting may be meant for other programs. So if no agents are found in the region, this
+    /// machine's own region is searched too.
     Setting(String),
     /// The metadata service has reported the region in which this machine runs.
     Machine,
@@ -64,9 +64,12 @@ impl Region {
         })
     }
 
-    /// Returns a second region in which to look for agents: this machine's own, which is where
-    /// Consul would look. There is a second region only if `self` came from an environment variable
-    /// or the AWS profile, and differs from the machine's.
+    /// Returns the region to search if no agents were found in `self`. That is this machine's own
+    /// region, which is where Consul would look.
+    ///
+    /// The fallback is only for a region from an environment variable or the AWS profile, because
+    /// those may be meant for another program. Returns `None` for any other region, or if the
+    /// machine's region is unknown or equals `self`.
     pub async fn fallback(&self, settings: &AwsSettings<'_>) -> Option<Region> {
         let RegionSource::Setting(_) = self.source else {
             return None;

@@ -73,7 +73,7 @@ const USE_MSI: Unsupported = Unsupported {
     advice: "to use the managed identity, remove the client secret, token file or certificate",
 };
 
-/// The sources of the settings for a login.
+/// The settings with which the agent logs in to Azure, in order to search for other agents to join.
 pub(super) struct Account<'a> {
     /// The `retry_join` entry, whose values override those of the environment.
     pub join: &'a CloudJoin,

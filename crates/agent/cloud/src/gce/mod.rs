@@ -51,8 +51,10 @@ pub(crate) async fn discover(
 
     // Try the credentials that the `gcloud` tool has saved on this machine. The operator did not
     // choose them for the agent, so they may be unsuitable. Move on to the next credentials if the
-    // login fails, or if they lack the permission to list instances. If the login fails because of
-    // an outage, however, return the error.
+    // login fails, or if they lack the permission to list instances.
+    //
+    // An outage at Google is no sign that the credentials are unsuitable. So if the login fails for
+    // that reason, return the error instead of switching to another account.
     for path in account::gcloud_files(environment) {
         let origin = format!("the login of gcloud in {path:?}");
         match Account::of_file(&path, &endpoint, log).await {

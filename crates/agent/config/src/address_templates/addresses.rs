@@ -163,7 +163,8 @@ fn join(
 /// Returns the addresses of the interface with the default route. An IPv4 default route through a
 /// gateway takes precedence over any other default route.
 fn default_interfaces(machine: Machine<'_>) -> Addresses {
-    // `has_default_route` is set only for an IPv4 default route through a gateway.
+    // Check whether any interface has an IPv4 default route through a gateway, which is what
+    // `has_default_route` means. Other kinds of default route are considered only if none has.
     let has_gateway = machine
         .iter()
         .any(|address| address.interface.has_default_route);
@@ -222,8 +223,13 @@ fn skip_offset(offset: i64, addresses: &[InterfaceAddress]) -> Result<Addresses,
     Ok(addresses.iter().skip(skipped).cloned().collect())
 }
 
-/// Computes a new address from `entry`. `address` adds an offset to it; `network` counts from the
-/// start (`+`) or the end (`-`) of its network; `mask` keeps only its leading bits.
+/// Implements the template function `math`, which computes a new IP address from `entry`. The value
+/// of `property` selects the operation:
+///
+/// - `"address"` adds the offset `value` to the address.
+/// - `"network"` counts `value` addresses from the start (`+`) or the end (`-`) of the address's
+///   network.
+/// - `"mask"` keeps only the first `value` bits of the address.
 fn math(
     property: &str,
     value: &str,

@@ -17,9 +17,10 @@ type Test = Box<dyn Fn(&InterfaceAddress) -> bool>;
 /// Returns the addresses whose property matches `values` if `includes` is true, and the addresses
 /// whose property does not match if it is false.
 ///
-/// Several values are separated by `|`. For the property `flags`, all the values must be set. The
-/// properties `network` and `rfc` (the ranges that an RFC such as 1918 reserves) are filtered once
-/// for each value, so an address may appear twice in the result.
+/// `values` may list several values, separated by `|`. For the property `flags`, an address matches
+/// if it has all of them. For `network` and `rfc` (the ranges that an RFC such as 1918 reserves),
+/// each value filters the whole list, and the results are concatenated to get the same order as
+/// Consul. An address may then appear twice.
 ///
 /// # Errors
 /// If the property or one of the values is unknown.

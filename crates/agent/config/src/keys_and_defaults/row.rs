@@ -200,7 +200,9 @@ impl Row {
         }
     }
 
-    /// Marks a security setting that the agent enforces.
+    /// Marks a configuration key as a security setting that Tribune implements. Consul's other
+    /// security settings are marked with `refused` or `idle`. A test checks that the agent really
+    /// uses each key with this mark.
     pub(super) const fn guards(self) -> Row {
         Row {
             guard: Guard::Obeyed,
@@ -217,7 +219,9 @@ impl Row {
         }
     }
 
-    /// Marks a security setting that the agent can safely ignore.
+    /// Marks a security setting of Consul that Tribune accepts but ignores, because the agent is no
+    /// less secure without it. `reason` explains why. For example, `tls.https.verify_outgoing` has
+    /// nothing to protect, because the HTTPS port makes no outgoing connections.
     pub(super) const fn idle(self, reason: &'static str) -> Row {
         Row {
             guard: Guard::Idle(reason),

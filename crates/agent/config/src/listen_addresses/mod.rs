@@ -196,9 +196,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reports a template that finds no address. This is an error only when the agent is starting:
-    /// on a reload or in `validate`, the address may exist at the next start or on the target
-    /// machine.
+    /// Reports that a template in an address setting, such as `{{ GetPrivateIP }}`, matches no
+    /// address of this machine.
+    ///
+    /// This is an error if the agent is starting, because it needs the address at once. On a reload
+    /// it is a warning, because the address may exist by the next start. It is also a warning in
+    /// `tribune validate`, which may be checking a configuration for another machine.
     fn report_missing(&mut self, reason: String) {
         if self.is_start {
             self.findings.rule(reason);

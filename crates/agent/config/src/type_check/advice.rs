@@ -81,8 +81,9 @@ fn difference(unknown: &str, key: &str) -> usize {
     let extra = unmatched_difference(&unknown_words, &key_words);
     let missing = unmatched_difference(&key_words, &unknown_words);
     // `extra` sums up how much each word of the misspelled name differs from the closest word of
-    // `key`. `missing` is the same sum in the other direction. Divide by the number of words, with
-    // the same weights, so that long names do not score worse than short ones.
+    // `key`. `missing` is the same sum in the other direction. Turn the two sums into an average
+    // per word, so that long names do not score worse than short ones. The score counts `extra`
+    // twice, so the divisor must count the words of the misspelled name twice too.
     let weight = (2 * unknown_words.len() + key_words.len()).max(1);
     let by_words = (2 * extra + missing) / weight;
 

@@ -135,7 +135,12 @@ impl Reader<'_> {
             .set_from(row.key, converted.unwrap_or_default(), origin);
     }
 
-    /// Sets the entries of a map one at a time, so that `Settings` notices a repeated name.
+    /// Stores a map-valued setting in `Settings`, one entry at a time.
+    ///
+    /// A configuration file can contain the same name twice in one map, such as the same prefix in
+    /// `kv_replication`. Converting the whole map to JSON would silently keep only the last value.
+    /// Storing the entries separately lets `Settings` record the duplicate, so that it can be
+    /// reported to the operator.
     fn set_map_entries(&mut self, row: &'static Row, path: &str, map: &Value) {
         let members = self
             .complaints

@@ -68,8 +68,11 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
     CaConfig { leaf_ttl, ..ca }
 }
 
-/// Checks that the files for TLS between agents are configured. A missing file is only a warning if
-/// the agent can run alone (`needs_others` is false); it then does not connect to other agents.
+/// Checks that the certificate files for TLS between agents are configured.
+///
+/// `needs_others` says whether this agent must connect to other agents. If it is true, a missing
+/// file is an error. If it is false, a missing file is a warning, and the agent runs alone until
+/// the file is configured.
 pub(super) fn between_agents(
     config: &RuntimeConfig,
     settings: &Settings,

@@ -214,10 +214,10 @@ fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, finding
 
     let bootstraps_alone = config.dev || config.role.bootstrap || expect == 1;
     let joins_other_server = other_server.is_some_and(|other| other.is_known);
-    // A server that cannot bootstrap a cluster alone has to wait for other servers. `tribune
-    // validate` cannot tell whether that is the case, because it may not have been given the flag
-    // or file that sets `bootstrap_expect`. So `waits_for_others` is true only if the agent is
-    // really starting (`is_local`).
+    // Missing TLS files are an error if this server must connect to other servers, which is the
+    // case if it cannot bootstrap a cluster alone. Draw that conclusion only if the agent is really
+    // starting (`is_local`). `tribune validate` may not have been given the flag or file that sets
+    // `bootstrap_expect`, and could reject a correct configuration.
     let waits_for_others = host.is_local && !bootstraps_alone;
     // Check that the files for TLS between agents are configured. A missing file is an error if
     // this server has to connect to other servers, and is otherwise only a warning.

@@ -109,9 +109,12 @@ impl BalancerConfig {
     }
 }
 
-/// Converts a `load_balancer` block to JSON. If the block describes a load balancer with a routing
-/// table, the values of a repeated key or inner block are collected into a list. Otherwise, the
-/// last value wins.
+/// Converts a `load_balancer` block to JSON.
+///
+/// There are two kinds of load balancer, each with its own parser. The parser for the kind with a
+/// route table accepts repeated inner blocks, so the values of a repeated key are collected into a
+/// list. The parser for the simpler kind does not expect such lists, so it gets only the last value
+/// of a repeated key.
 pub(crate) fn to_json(block: &Value) -> Json {
     let plain = block.to_json();
     let with_blocks = block.to_json_with_blocks();

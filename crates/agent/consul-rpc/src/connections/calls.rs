@@ -193,8 +193,9 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
             send(self.connection, &mut self.writer, header, result).await
         });
 
-        // If the agent closes the stream, a blocking call is abandoned, but any other call
-        // finishes.
+        // The Consul agent may close the stream before it has the reply. In that case, abandon a
+        // blocking query, which could otherwise wait for minutes with nobody to answer. Let any
+        // other call finish, because it may be a write.
         tokio::select! {
             biased;
             sent = &mut answering => sent,
@@ -320,10 +321,10 @@ async fn write_with_credit(
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
         let mut unused_permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
         let attempt = poll_fn(|context| {
-            // Each permit allows one byte to be queued on the connection. `unused_permits` is
-            // `None` if an earlier poll found the stream's flow-control window full, and released
-            // the permits. Report 0 bytes written, so that the `while` loop acquires new permits
-            // and tries again.
+            // The permits allow this stream to queue bytes on the connection. If an earlier poll
+            // found the stream's flow-control window full, it released the permits for other
+            // streams to use, and `unused_permits` is `None`. Report 0 bytes written, so that the
+            // loop around this closure acquires new permits and tries again.
             let Some(mut permits) = unused_permits.take() else {
                 return Poll::Ready(Ok(0));
             };

@@ -33,7 +33,9 @@ use crate::Peer;
 /// The maximum number of connections from Consul's agents to one server. Further agents must use
 /// another server.
 const CONSUL_CONNECTIONS_MAX: usize = 8192;
-/// The maximum lifetime of a connection from an agent that has presented no certificate.
+/// With `auto_encrypt`, a Consul agent connects without a certificate in order to request its first
+/// one. The server closes such a connection after this time, so that an unauthenticated peer cannot
+/// keep it open.
 const AUTO_ENCRYPT_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long a stopping server waits for the running calls to finish.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);

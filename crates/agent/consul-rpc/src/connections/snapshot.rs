@@ -82,8 +82,8 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     }
     timeout(SILENCE_MAX, writer.shutdown()).await??;
 
-    // The agent reads the error of a refused restore only after it has sent the whole archive, so
-    // the rest of the archive has to be read and discarded.
+    // If this server has refused a restore, the Consul agent may still be sending the archive, and
+    // reads our error only after it has sent everything. So read and discard the remaining bytes.
     let discard = async {
         while reader.raw().await?.is_some() {}
         Ok(())

@@ -16,7 +16,8 @@ use tribune_api::time::GoTime;
 use super::scan::{Head, read_head, split_value};
 use super::{CodecError, is_same_type};
 
-/// The maximum nesting of lists and maps. No proxy configuration is nested this deeply.
+/// The maximum nesting of lists and maps. The decoder is recursive, so deeper input could overflow
+/// the stack. The limit leaves room even for free-form values, such as a proxy's `Config`.
 pub(super) const DEPTH_MAX: usize = 64;
 /// The memory limit for the items of all lists and maps in one input. Limiting the size of the
 /// input is not enough, because a single byte can decode to a large struct.

@@ -82,7 +82,10 @@ impl<'a> Host<'a> {
             _ => return Some(data),
         };
         let has_right_family = has_address(qtype, main_ip);
-        // A service's tagged address can also override an address that it inherits from its node.
+        // An instance without an address of its own uses the address of its node. But if the
+        // instance has tagged addresses, such as `lan_ipv4`, one of those may take precedence. So
+        // in that case, search them below even if the node's address is of the requested IP
+        // version.
         let may_override = own_address.is_none() && service_tagged_addresses.is_some();
         if has_right_family && !may_override {
             return Some(data);

@@ -10,7 +10,8 @@ use crate::wire::Name;
 /// missing data from the servers, report a failure, resolve a CNAME target, or cache the reply.
 #[derive(Default)]
 pub struct Findings {
-    /// The data that must be fetched from the servers before the reply is valid.
+    /// The data that the DNS lookup needed but did not have in memory. If this set is not empty,
+    /// the caller must discard the reply, fetch the data from the servers, and repeat the lookup.
     pub needs: SortedSet<Need>,
     /// Data that the agent should fetch from the servers in order to add the addresses of SRV
     /// targets to the reply. Unlike with `needs`, the reply is still valid if this data does not
@@ -21,7 +22,10 @@ pub struct Findings {
     /// The target of a CNAME record in the reply, if that target is outside the agent's DNS domain
     /// (such as `consul.`).
     pub outside: Option<Name>,
-    /// The catalog query and index from which the reply was computed, if the reply may be cached.
-    /// That is the case if its answers are only the instances of a service in this datacenter.
+    /// The catalog query and index from which the reply was computed. The cache of DNS replies uses
+    /// them to notice when the reply is outdated.
+    ///
+    /// The cache can watch only one service of this datacenter for each reply. If the reply depends
+    /// on anything else, this is `None`, and the reply is not cached.
     pub basis: Option<AnswerSource>,
 }

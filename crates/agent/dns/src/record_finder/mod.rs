@@ -71,8 +71,9 @@ pub struct Finder<'a> {
     aliases_left: u8,
     /// True if the reply may depend on the caller's address.
     is_for_subnet: bool,
-    /// The most recent query for a service in this datacenter, and the index of its result. If the
-    /// reply is cached, the cache uses them to detect that the service has changed.
+    /// The catalog query with which this DNS lookup has read a service of this datacenter, and the
+    /// index of the result. The cache of DNS replies uses them to detect that the service has
+    /// changed. One query is enough, because only replies about a single service are cached.
     service_read: Option<(Query, Index)>,
     /// For each instance, the position of its record among the answers.
     record_positions: Vec<usize>,
@@ -111,13 +112,12 @@ impl Finder<'_> {
         finder.fail_if_inconclusive(!reply.answers.is_empty());
 
         // Decide whether the reply may be cached. The cache watches a single service for changes,
-        // and answers by picking among the records of its instances. So it cannot hold a reply that
-        // has followed a CNAME to other data, or whose answers are not exactly one service's
-        // instances.
+        // so a cached reply must contain all of that service's instances and nothing else. In
+        // particular, it must not have followed a CNAME to other data.
         //
-        // `record_positions` holds the index of each instance's record in `reply.answers`. The
-        // highest of these indexes must be that of the last answer. If it is lower, other records
-        // follow. If it is higher, the answers were truncated.
+        // `record_positions` holds the position at which each instance's record was added to the
+        // answers. The highest position must be that of the last answer. If it is lower, other
+        // records follow. If it is higher, some instances were cut from the answers afterwards.
         let last_position = finder.record_positions.iter().max();
         let has_only_instances = last_position.is_some_and(|last| last + 1 == reply.answers.len());
         let has_followed_alias = finder.aliases_left != ALIASES_MAX;
@@ -194,8 +194,12 @@ impl Finder<'_> {
         }
     }
 
-    /// Switches later reads to the datacenter `label`. Returns false if that datacenter does not
-    /// exist, or if the servers must first be asked whether it does.
+    /// Makes this DNS lookup read from the datacenter `label` from here on. Returns false if that
+    /// datacenter does not exist.
+    ///
+    /// Also returns false if the agent does not know yet whether the datacenter exists. That is
+    /// recorded in `findings.needs`, so that the agent asks the servers and then repeats the
+    /// lookup.
     fn enter_datacenter(&mut self, label: &str) -> bool {
         match self.source.fetched.datacenters.get(label) {
             Some(Some(scope)) => {
@@ -617,9 +621,10 @@ impl Finder<'_> {
     /// Returns the target name for an instance's SRV record, and the records that resolve it.
     fn srv_target(&mut self, instance: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
         let data = address_data(address_of(instance))?;
-        // If the node's address was translated to its WAN address, the SRV target must be a name of
-        // the form `<ip>.addr.<datacenter>`. The node's own name would resolve to its LAN address
-        // in the node's datacenter.
+        // With `translate_wan_addrs`, the agent gives out the WAN address of a node in another
+        // datacenter. The SRV target must then be a name of the form `<ip>.addr.<datacenter>`,
+        // which contains that address. The node's own name would resolve to its LAN address in the
+        // node's datacenter, and the DNS client may not be able to reach that address.
         let is_translated =
             self.uses_wan_addresses(&instance.node) && wan_address(&instance.node).is_some();
         let (name, txt_records) = match data {

@@ -98,9 +98,12 @@ pub fn remote_caller(request: &Request, source: &Source) -> Option<IpAddr> {
     (!address.is_loopback()).then_some(address)
 }
 
-/// Keeps only the instances in the caller's zone, or else those in its region, or else all. A
-/// caller that the catalog does not know counts as being in the agent's zone. Call this only for
-/// instances of the agent's own datacenter.
+/// Keeps only the instances that are in the DNS client's availability zone. If there are none,
+/// keeps those in the client's region, or else all of them.
+///
+/// The client's zone is that of the catalog node with the client's IP address. If there is no such
+/// node, the agent's zone is used. Both belong to the agent's own datacenter, so do not call this
+/// for the instances of another one.
 pub fn keep_nearest(
     live: &mut Vec<InstanceStatus>,
     request: &Request,

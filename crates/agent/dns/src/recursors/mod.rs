@@ -31,13 +31,14 @@ use super::{Shuffler, TCP_BYTES_MAX};
 /// Limits the forwarded questions in progress, across all clients, because each occupies a socket.
 const FORWARDS_MAX: usize = 512;
 
-/// How long a forwarded question is safe from eviction. When `FORWARDS_MAX` questions are waiting
-/// for recursors, a client's new question can evict an older question of the same client, but only
-/// one that has waited this long. Most questions are answered sooner.
+/// At most `FORWARDS_MAX` forwarded questions may wait for recursors at a time. At that limit, a
+/// client's new question can evict an older question of the same client, but only one that has
+/// waited at least this long. Most questions are answered sooner.
 ///
-/// This delay also ends the loop that arises if two agents use each other as recursors. The
-/// question bounces between them, and takes another slot each time. All slots are full before any
-/// question is old enough to be evicted, so the next one is refused and the loop stops.
+/// This minimum also ends the loop that arises if two agents use each other as recursors. A
+/// question bounces between them, and each round adds another waiting question. The limit is
+/// reached before any of them is old enough to be evicted, so the next one is refused and the loop
+/// stops.
 const FORWARD_TIME_MIN: Duration = Duration::from_millis(250);
 
 /// A UDP answer without EDNS may normally hold only a configured number of records. If the agent

@@ -57,11 +57,12 @@ impl Ledger {
         let json_marker = if is_template { '#' } else { '/' };
         let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
         // The ledger file records which KV keys were written to disk, and under which KV prefix.
-        // Parse that record, and ignore it if the configured prefix has changed since.
+        // Parse that record. If it is for a prefix other than the configured one, start with an
+        // empty record.
         //
-        // If a template renders the keys into a single file, a changed prefix is harmless, because
-        // that file is simply overwritten. If each key has its own file, the directory still holds
-        // the files of the old prefix, so the code below returns an error.
+        // That is enough if a template renders the keys into a single file, which is simply
+        // overwritten. If each key has its own file, the files of two prefixes would get mixed in
+        // one directory. A further check below returns an error in that case.
         let stored = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|ledger| ledger.prefix == prefix);
@@ -110,9 +111,9 @@ impl Ledger {
         // mode and owner back. So we save those for each file in `names`, which so far lists the
         // files that this update deletes.
         //
-        // Another program could also delete any other synced file. If the configuration sets a file
-        // mode, that file is simply recreated with the configured mode. If not, its mode would be
-        // lost, so add all synced files to `names`.
+        // Other programs can delete synced files too. If the configuration sets no file mode, a
+        // private file could then be recreated readable by everyone. So in that case, add all
+        // synced files to `names`.
         if folder.permissions.mode.is_none() {
             names.extend(changes.written.keys());
             // If KV keys are synced to a directory, each key is stored in a file of the same name.
@@ -159,9 +160,10 @@ impl Ledger {
         if keys.names != self.keys.names {
             return false;
         }
-        // `origin` identifies the cluster that the synced KV keys came from. It is stored only to
-        // detect that a cluster has lost those keys. If no keys are synced, the stored `origin`
-        // need not be updated.
+        // The ledger also stores `origin`, the id of the cluster that the KV keys came from. If a
+        // key vanishes later, a different id shows that the cluster was rebuilt and may have lost
+        // the key. Without any keys, nothing can be lost, so the ledger counts as up to date
+        // whatever its `origin` is.
         if keys.names.is_empty() {
             return true;
         }

@@ -82,9 +82,10 @@ fn name_problem(name: &str, files: &Files) -> Option<&'static str> {
 /// Refuses names that a case-insensitive file system would confuse with each other, or with the
 /// existing files in `kept`, whose paths are relative to `root`.
 ///
-/// This check writes nothing, so it can miss clashes. It compares only the case of ASCII letters,
-/// and it needs an existing file to learn whether the file system ignores case. [`Folder::compare`]
-/// is exact.
+/// The only sure way to learn which names a file system confuses is to create test files, as
+/// [`Folder::compare`] does. This function writes nothing, so it can miss clashes. It compares only
+/// the case of ASCII letters, and it needs an existing file to learn whether the file system
+/// ignores case.
 ///
 /// # Errors
 /// For the first name that clashes.
@@ -107,8 +108,9 @@ pub struct Folder {
     /// directory.
     tag: String,
     permissions: Permissions,
-    /// The mode and owner of files that were not world-readable, to be reused if such a file is
-    /// deleted and later created again. `Ledger::read` fills this map.
+    /// The last known mode and owner of each synced file that is not readable by everyone. If such
+    /// a file is deleted and later created again, it gets them back, so that it does not become
+    /// public with the default mode. `Ledger::read` fills this map.
     private: BTreeMap<String, FileAccess>,
     /// The open handle of a hidden subdirectory that serves as a lock, so that no two processes
     /// update the synced files at once. This is `None` until `Folder::lock` is called, which is not
@@ -127,8 +129,12 @@ pub struct Changes {
     /// the existing path with which it collides in that way. The existing path must be deleted
     /// before the new one is created, or the file would keep its old name.
     respelled: BTreeMap<String, String>,
-    /// True if the files could not be compared without locking the directory, so the other fields
-    /// are still empty. The caller must take the lock and call `Folder::compare` again.
+    /// True if `Folder::compare` must be called again with the directory locked. The other fields
+    /// are then still empty.
+    ///
+    /// This happens if a file name exists on disk in another spelling, such as `DB` for `db`. To
+    /// find out which file is meant, `compare` has to create test files, and that requires the
+    /// lock.
     needs_lock: bool,
 }
 
@@ -138,8 +144,8 @@ impl Changes {
     }
 
     /// On some file systems, names that differ only in case or Unicode normalisation refer to the
-    /// same file. An update may therefore have to replace the directory `DB` with `db`, for
-    /// example.
+    /// same file. If the keys under `DB/` are renamed to `db/`, the directory would keep its old
+    /// name there. An update therefore deletes `DB` and creates `db`.
     ///
     /// If this update makes such a replacement for the path `name` or one of its parents, returns
     /// the affected path: `db` for the name `db/host`. Otherwise returns `None`.
@@ -311,7 +317,8 @@ impl Folder {
             Ok(entries) => entries
                 .iter()
                 .all(|entry| self.is_fully_deleted(entry, deleted)),
-            // `name` cannot be listed, so it is treated as a file.
+            // Reading `name` as a directory has failed, so assume that it is a file, and check
+            // whether that file is to be deleted.
             Err(_) => deleted.contains(name),
         }
     }

@@ -27,8 +27,10 @@ const SINGLE_SYNCS_MAX: usize = 64;
 /// The path of the synced directory itself. All other paths are relative to it.
 const ROOT: &str = "";
 
-/// How one rename changes a path in the synced directory. If a path has several actions, they run
-/// in the order of these variants.
+/// What an update does to one path in the synced directory. Each action is carried out by renaming,
+/// so that it can be rolled back. For example, `Delete` moves the file into a hidden directory.
+///
+/// If a path has several actions, they run in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Action {
     Delete,
@@ -329,8 +331,12 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Marks the start or the end of an update on disk, by renaming the file that lists its steps.
-    /// The file is called `intent` while a crash would require a rollback, and `plan` otherwise.
+    /// Marks on disk that an update starts or stops replacing files, by renaming the file that
+    /// lists the update's steps.
+    ///
+    /// That file is renamed from `plan` to `intent` before the first step, and back to `plan` after
+    /// the last. If a process finds `intent` after a crash, it knows that old and new files may be
+    /// mixed, and rolls the update back.
     ///
     /// The directories are synced to disk first, and the new name is synced afterwards.
     fn rename_list(&self, from: &str, to: &str) -> Result<(), FolderError> {
@@ -411,11 +417,12 @@ impl<'a> Moves<'a> {
         ["new", "old"].map(|which| format!("{}/{number}.{which}", self.hidden_path(split(name).0)))
     }
 
-    /// Returns the path of the file in which an update lists the paths that it adds, replaces or
-    /// deletes.
+    /// Returns the path of the file that lists the planned changes to the synced directory. `name`
+    /// is either `plan` or `intent`.
     ///
-    /// That file has one of two names, which the caller passes as `name`. It is called `intent`
-    /// while a crash would require a rollback, and `plan` before and after that.
+    /// The file is called `intent` while the changes are being made, and `plan` before and
+    /// afterwards. After a crash, the name thus shows whether the directory is half updated and
+    /// needs a rollback.
     fn list_path(&self, name: &str) -> String {
         format!("{}/{name}", self.hidden_path(ROOT))
     }

@@ -159,10 +159,10 @@ impl<'a, N: Names> Spellings<'a, N> {
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
-                // `listed` is the file for a KV key that still exists, so take it off the list of
-                // files to delete. It can be on that list if the file system normalises Unicode.
-                // Two different keys can then map to the same file name, and one of the two may
-                // just have been removed from the KV store.
+                // The KV key `key` still exists, so make sure that its file (`listed`) is not
+                // deleted. If the file system normalises Unicode, two different keys can map to the
+                // same file name. The file may then have been scheduled for deletion because the
+                // other key was removed.
                 (_, Found::OwnOrAbsent(listed)) => {
                     removals.deleted.remove(&listed);
                 }
@@ -210,8 +210,9 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(())
     }
 
-    /// Fails if the file system cannot tell two names in one directory apart. `keys` maps each path
-    /// in the directory to a KV key that is stored at or below that path.
+    /// Fails if two names in one directory would refer to the same file, as `db` and `DB` do on a
+    /// file system that ignores case. `keys` maps each path in the directory to a KV key that is
+    /// stored at or below that path. The KV key is needed for the error message.
     ///
     /// The names are created one by one in a test directory. If a name already exists there, it
     /// clashes with an earlier one.
@@ -289,22 +290,27 @@ impl<'a, N: Names> Spellings<'a, N> {
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
         };
-        // Find out whether `directory` has an entry that is really named `part`, as opposed to one
-        // that differs in case or accents. A plain comparison is not enough, because the file
-        // system may alter a name when storing it. So we have created a file named `part` in an
-        // empty scratch directory, and `stored` is the listing of that directory. Look for the same
-        // name in `entries`, the listing of `directory`.
+        // `part` is the file name that we are looking up. Find out whether `directory` contains
+        // that very name, or only one that differs in case or accents and so belongs to another KV
+        // key.
+        //
+        // Comparing with `part` is not enough, because the file system may alter a name when
+        // storing it. So compare with `stored`, the name that the file system gave to a test file
+        // that we created as `part`.
         if let Some(entry) = stored.intersection(entries).find(is_candidate) {
             return Ok(Found::OwnOrAbsent(join(directory, entry)));
         }
-        // Try first the entries that differ only in case, because they are the most likely.
+        // Find the directory entry that the file system treats as the same name as `part`. It most
+        // likely differs from `part` only in case, so try those entries first.
         let likely = entries
             .iter()
             .filter(|entry| entry.eq_ignore_ascii_case(part));
         let mut candidates = likely.chain(entries).filter(is_candidate);
         match candidates.find(|entry| names.exists(&join(&alone, entry))) {
             Some(other) => Ok(Found::OtherSpelling(join(directory, other))),
-            // No listed entry matches, so the path was created after the directory was listed.
+            // The path exists, but the file system equates its name with no entry of our directory
+            // listing. So the file was created after we listed the directory. Report that we know
+            // of no conflicting name.
             None => Ok(Found::OwnOrAbsent(path.to_owned())),
         }
     }
@@ -313,8 +319,8 @@ impl<'a, N: Names> Spellings<'a, N> {
     /// companion file `._NAME` is ignored, since it disappears together with `NAME`.
     fn is_fully_deleted(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
         let Ok(parts) = self.names.list(name) else {
-            // Reading `name` as a directory has failed, so assume that it is a regular file. A file
-            // is fully deleted if it is in `deleted` itself.
+            // Reading `name` as a directory has failed, so assume that it is a file, and check
+            // whether that file is to be deleted.
             return deleted.contains(name);
         };
         let is_companion = |part: &str| {
@@ -328,10 +334,14 @@ impl<'a, N: Names> Spellings<'a, N> {
 
     fn is_alias(&mut self, path: &str) -> bool {
         let (directory, part) = split(path);
-        // `path` is an alias if it exists although the directory listing does not contain that
-        // exact name. Listing a large directory is slow, so first check cheaply whether a variant
-        // of the name exists, such as with swapped case. That shortcut works only for ASCII names:
-        // other names may also have variants in Unicode normalisation, which it does not try.
+        // Find out whether `path` opens a file that is stored under a different name, as `db` opens
+        // `DB` on a file system that ignores case. That is so if `path` exists although the
+        // directory listing lacks that exact name.
+        //
+        // Listing a large directory is slow, so first try to open a few variants of the name, such
+        // as with swapped case. If none of them exists, no other spelling leads to this file, and
+        // the listing is not needed. This shortcut is only for ASCII names, because other names
+        // have too many variants in Unicode.
         let exists = |other: String| self.names.exists(&join(directory, &other));
         let may_be_alias = !part.is_ascii() || other_spellings(part).any(exists);
         may_be_alias
@@ -349,6 +359,8 @@ impl<'a, N: Names> Spellings<'a, N> {
     }
 
     /// Creates a scratch directory that contains only a file named `part`, and returns its path.
+    /// The caller then looks up other names in that directory, to learn which of them the file
+    /// system treats as equal to `part`.
     fn create_alone(&mut self, part: &str) -> io::Result<String> {
         let directory = self.new_experiment();
         self.names.touch(&join(&directory, part))?;

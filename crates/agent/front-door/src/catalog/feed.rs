@@ -76,8 +76,9 @@ impl CatalogFeed {
             self.has_snapshot = false;
         }
         // Status 500 may mean that the cluster has no leader. If we have not received the catalog
-        // at all yet, alternate between normal and stale reads. An outdated catalog is better than
-        // none.
+        // at all yet, try a stale read next, because an outdated catalog is better than none. If
+        // the stale read fails too, go back to a normal read, because a leader may have been
+        // elected in the meantime.
         let may_lack_leader = error.status() == Some(500);
         let was_stale = self.is_stale;
         self.is_stale = may_lack_leader && !self.has_snapshot && !was_stale;
@@ -223,12 +224,10 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
-                // This arm returns whether `self.update` may be passed to the load balancer now. A
-                // `bookmark` event only reports the agent's status, and can arrive between two rows
-                // of one catalog write.
-                //
-                // If changes are waiting in `self.update`, they may be only half of a write, so
-                // hold them back. If none are waiting, it is safe to pass on the empty update.
+                // This arm returns whether the changes collected in `self.update` are complete, and
+                // may be applied. A `bookmark` event only reports the agent's status, and can
+                // arrive between two rows of one catalog write. So any changes that are waiting may
+                // be only half of a write, and must be held back.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.
@@ -243,10 +242,12 @@ impl Collector {
         Ok(Some(std::mem::take(&mut self.update)))
     }
 
-    /// Reports the health of the catalog stream to `reader`. There are two possible problems: the
-    /// agent has lost contact with the leader, or the catalog has appeared empty for
-    /// `EMPTY_TIME_MAX`. If it has been empty for a shorter time, the previous report stays in
-    /// place.
+    /// Tells `reader` about any problem with the stream of catalog changes. One problem is that the
+    /// agent has lost contact with the leader. The other is an empty catalog, which suggests that
+    /// the ACL token may not read it.
+    ///
+    /// A new cluster's catalog is briefly empty too. So until it has been empty for
+    /// `EMPTY_TIME_MAX`, this neither reports nor clears a problem.
     fn report_problem(&self, reader: &Reader) {
         if self.is_cut_off {
             reader.report(Some(CatalogError::CutOff));

@@ -36,7 +36,8 @@ pub(crate) struct Row(SharedRow);
 /// changed several rows, they are all in the same `Update`.
 #[derive(Debug, Default)]
 pub(crate) struct Update {
-    /// Set if this update is a snapshot, which replaces everything known so far.
+    /// `Some` if this update is a full copy of the catalog, which replaces everything known so far.
+    /// The value says why the agent sent a full copy.
     pub reset: Option<ResetCause>,
     /// The changed instances, in order. The row is `None` if the instance is gone or has no routing
     /// tags.

@@ -36,7 +36,7 @@ pub(crate) struct Reader {
 pub(crate) enum CatalogEvent {
     Update(Update),
     /// The agent has refused to show the catalog, with status 403. Once the agent allows the read
-    /// again, a full snapshot of the catalog is sent.
+    /// again, the receiver of these events gets an `Update` with a full copy of the catalog.
     Refused,
 }
 

@@ -76,7 +76,8 @@ impl AnswerMemory {
         let reservation = self
             .reservation
             .get_or_insert_with(|| self.budgets.answer_reservation(&self.transfer));
-        // `grow_alone_to` may exceed the budget, but only if no other response holds any memory.
+        // If no other response holds any memory, `grow_alone_to` lets this one exceed the budget.
+        // Otherwise, a response that is larger than the whole budget could never be sent.
         let has_grown = reservation.grow_alone_to(self.reserved_bytes)
             || reservation.grow_to(self.reserved_bytes);
         if !has_grown {

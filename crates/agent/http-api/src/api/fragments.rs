@@ -31,8 +31,8 @@ pub const PIECES_MIN: usize = 32;
 /// and the pointers to the catalog rows that it was encoded from.
 const FRAGMENT_OVERHEAD_BYTES: usize = 192;
 
-/// One item of a JSON list, before it is encoded. The variant holds the item's catalog rows, and
-/// determines the shape of its JSON.
+/// One item of the JSON list in a catalog or health response, before it is encoded. Each variant
+/// stands for one JSON format, and holds the catalog rows that the format needs.
 #[derive(Clone, Debug)]
 pub enum Piece {
     /// An instance with its node and checks.
@@ -188,7 +188,8 @@ impl Piece {
     /// Encodes `self` as an item of a JSON list, including the comma before it.
     fn render(&self, layout: Layout) -> Bytes {
         // To get the right indentation, encode a list that contains only this item. Then turn
-        // `[item]` into `,item`.
+        // `[item]` into `,item`. With the comma included, cached items can later be concatenated
+        // into a list without adding separators.
         let mut list = match self {
             Piece::Health(instance) => to_json(&[health(instance)], layout),
             Piece::Service(instance) => {

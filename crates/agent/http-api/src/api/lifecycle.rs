@@ -34,8 +34,10 @@ pub struct Lifecycle {
 
 impl Lifecycle {
     pub fn new(reload: mpsc::Sender<ReloadRequest>) -> Lifecycle {
-        // When `STREAMS_MAX` log or metrics streams are open, a new stream can close an older one
-        // to make room. Zero means that recently opened streams are not exempt from this.
+        // When `STREAMS_MAX` log or metrics streams are open, the agent closes an older stream to
+        // make room for a new one. `protected_time` is how long a stream must have been open before
+        // it can be closed in this way. With zero, any stream can be closed, so a new one is not
+        // refused just because the others are recent.
         let protected_time = Duration::ZERO;
         Lifecycle {
             reload,

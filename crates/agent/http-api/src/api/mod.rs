@@ -58,8 +58,8 @@ pub struct Api {
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
     pub cluster: Arc<dyn Cluster>,
     pub events: Arc<EventRing>,
-    /// The agent's own services and checks. This is `None` on a server that does not manage any,
-    /// and in the `Api` for another datacenter.
+    /// The agent's own services and checks. This is `None` in an `Api` that forwards requests to
+    /// another datacenter, and in some tests.
     pub local: Option<Local>,
     pub membership: Membership,
     pub security: Security,
@@ -185,8 +185,9 @@ impl Api {
 
         let mut config = RuntimeConfig::clone(&self.config);
         config.node.datacenter = name.to_lowercase();
-        // The other datacenter's servers decide what a caller may do, even if access control is
-        // off on this agent.
+        // The other datacenter may use ACLs even if this agent does not, so its servers must decide
+        // what a caller may do. With `acl_enabled` off, this agent would itself reject requests to
+        // the ACL endpoints, instead of forwarding them.
         config.security.acl_enabled = true;
         let membership = Membership {
             is_remote: true,
@@ -410,8 +411,9 @@ impl Api {
         }
 
         let pool = &self.membership.lan;
-        // `why_alone` explains why this agent has found no Tribune server through gossip, if that
-        // is the case. Leave it out of the error message if the agent knows a leader anyway.
+        // We are building the explanation for a "no leader" error. `why_alone` says why this agent
+        // sees no Tribune server in its gossip pool, if that is the case. Add it only if the agent
+        // really knows no leader, because otherwise gossip is not the cause of the error.
         let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
         if why_alone.is_none() || self.cluster.contact().known_leader {
             return cause;

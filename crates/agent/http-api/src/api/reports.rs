@@ -149,9 +149,13 @@ impl Reports {
         Some(listening.clone())
     }
 
-    /// Builds this node's report to the leader: which version of the KV data the node has applied,
-    /// and which clients watch keys. Processes and clients that have not been heard from recently
-    /// are forgotten first.
+    /// Builds this node's status report for the leader. The report says which version of the KV
+    /// keys has reached the files and programs on this node, and which clients watch keys through
+    /// this agent.
+    ///
+    /// Part of this data comes from `tribune sync` and `tribune run` processes, which send their
+    /// status to the agent. Any such process or watching client that has been silent for too long
+    /// is left out and forgotten.
     pub fn report(&self, node: &str) -> NodeReport {
         let mut state = self.state();
         state.forget_expired(Instant::now());

@@ -243,8 +243,11 @@ fn verdict_of(method: &Method, status: StatusCode, body: &[u8]) -> &'static str 
     }
 }
 
-/// Writes the audit line for the start of an xDS stream. `started` is `Ok(true)` if the client is a
-/// proxy. A proxy receives a private key, so its stream is always audited.
+/// Writes the audit line for the start of an xDS stream. A mesh proxy receives a private key, so
+/// its stream is audited even if reads are not.
+///
+/// `started` is `Ok(true)` if the client is a mesh proxy, `Ok(false)` for any other client, and
+/// `Err` if the stream could not be started.
 ///
 /// # Errors
 /// If the stream needs an audit line, and the log is enforced but cannot be written.

@@ -39,8 +39,10 @@ struct Ending {
     /// The read options, including the ACL token, for the query that asks which keys were deleted
     /// along with their sessions.
     read: Read,
-    /// The index of the session table just before the audited HTTP request ran. The servers also
-    /// remember keys that were deleted by earlier requests, so we ask only for the keys of sessions
+    /// The index of the session table just before the audited HTTP request ran.
+    ///
+    /// Ending a session can delete the KV keys that it has locked, and the request's audit line
+    /// must list those keys. To find them, we ask the servers which keys were deleted with sessions
     /// that ended after this index.
     since: Index,
     /// Describes which sessions the audited HTTP request is able to end, such as one session by its
@@ -155,7 +157,8 @@ async fn next_deletions(
         }),
         ..read.clone()
     };
-    // This query matches no session, and serves only to wait for a change.
+    // Wait until any session is created or ends. This query returns no rows, but its index is that
+    // of the whole session table, so it works as a cheap blocking query.
     api.cluster
         .read(query::sessions(SessionQuery::None), blocking)
         .await?;
@@ -164,7 +167,11 @@ async fn next_deletions(
         .await
 }
 
-/// Writes an audit line for the end of a session, as if this server had sent a request for it.
+/// Writes an audit line which records that a session has ended, and which KV keys were deleted with
+/// it.
+///
+/// A session can end without an HTTP request, but the format of audit lines requires one. So the
+/// line shows a `DELETE` request from this server's own address.
 fn write_line(api: &Api, deletion: &SessionDeletion) {
     let notes = AuditNotes(Some(Arc::default()));
     note_deletion(&notes, deletion);

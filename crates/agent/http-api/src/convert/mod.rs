@@ -48,8 +48,10 @@ pub fn session(row: &SessionRow) -> Session {
     }
 }
 
-/// Converts a service for any response but a transaction's result. Missing tags become an empty
-/// list instead of null.
+/// Converts a service row to the JSON type of an HTTP response. As in Consul, missing tags become
+/// an empty list instead of null.
+///
+/// Do not use this for the result of a transaction, where Consul does send null.
 pub fn service(row: &ServiceRow) -> NodeService {
     let mut service = NodeService::from(row);
     service.tags.get_or_insert_default();

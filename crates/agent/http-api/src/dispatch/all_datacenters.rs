@@ -41,7 +41,8 @@ enum Shape {
     /// A list of nodes or service instances. Each item already names its datacenter, so the lists
     /// can simply be concatenated.
     Rows,
-    /// A list of checks, to each of which a `Datacenter` field must be added.
+    /// A list of health checks. A check does not name its datacenter, so each one gets a
+    /// `Datacenter` field when the lists of several datacenters are merged.
     Checks,
     /// A map from each service's name to its tags.
     Services,
@@ -137,8 +138,9 @@ pub(super) async fn read(
 }
 
 impl Request {
-    /// Asks all datacenters concurrently. The agent's own datacenter comes first in the result.
-    /// A datacenter that does not answer in time counts as one without a leader.
+    /// Sends the request to all datacenters concurrently. The agent's own datacenter comes first in
+    /// the result. For a datacenter that does not answer in time, the result holds a "no leader"
+    /// error.
     async fn ask_all(&self) -> Vec<(String, Result<Reply, HttpError>)> {
         let ask = |name: String| async move {
             let reply = timeout(ALL_WAIT_MAX, self.ask(&name, None)).await;

@@ -20,7 +20,8 @@ use crate::ApiHandle;
 /// The only HTTP endpoints that are available on the gRPC port. A mesh proxy receives its
 /// configuration from the first, and sends its reports to the second.
 const PATHS: [&str; 2] = ["/v1/agent/connect/updates", "/v1/agent/connect/report"];
-/// The only query parameters that a request may have.
+/// The only query parameters that an HTTP request on the gRPC port may have. They are the ones that
+/// a mesh proxy needs. Any other parameter could expose more of the HTTP API on this port.
 const PARAMS: [&str; 3] = ["id", "format", "running"];
 
 /// Serves HTTP/1.1 on the agent's gRPC port. This is for a mesh proxy that runs in place of Envoy.

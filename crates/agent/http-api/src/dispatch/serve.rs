@@ -37,9 +37,10 @@ impl Service for Api {
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        // A client cancels a blocking query by closing its connection. While `awaits_answer` is
-        // true, the server keeps working on a request even after the client has closed its side. So
-        // set it to false for a blocking query.
+        // A client may close its side of the connection and still expect a response, and the flag
+        // `awaits_answer` tells the server to allow for that. But for a blocking query, closing the
+        // connection is how a client cancels it. So clear the flag, and the server drops the query
+        // as soon as the client closes.
         //
         // This cannot wait until the future from `respond` runs, because hyper checks for a closed
         // connection before it polls that future for the first time.

@@ -162,9 +162,12 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter()
             .flat_map(|report| report.uses.iter().map(move |used| (report, used)))
     };
-    // Collect the ACL rules that the token has needed. Skip the records that have a client address.
-    // They come from requests without a token, for which the needed rule was only guessed from the
-    // URL.
+    // Collect the ACL rules that the token has needed, from the usage records that the agents have
+    // reported.
+    //
+    // The records of the anonymous token also include one kind with a client address, which lists
+    // who sends requests without a token. Skip those records, because their rule was only guessed
+    // from the URL.
     let mut used_rules: Vec<_> = all_uses()
         .filter(|(_, used)| used.client.is_none())
         .map(|(_, used)| used.rule.clone())

@@ -50,7 +50,8 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         sent.bootstrap_secret
     };
-    // The response repeats the secret in the field `ID`.
+    // As in Consul, the response has the new token's secret in the field `ID`, as well as in
+    // `SecretID`. Convert the secret for `ID` here, because it is moved into the command below.
     let secret_json = json!(secret);
     // If an operator has put a reset file on this server, apply it now to allow a new bootstrap.
     token_tasks::allow_bootstrap(&api.config, &*api.cluster).await;

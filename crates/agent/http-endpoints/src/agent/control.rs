@@ -58,8 +58,9 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
     let is_wan = call.params.has("wan");
     let port = if is_wan { SERF_WAN_PORT } else { SERF_PORT };
-    // Resolving the name blocks a thread. Do it on the separate runtime for slow work, so that it
-    // does not occupy the threads that save registrations.
+    // Resolving the host name blocks a thread, possibly for long. Do it on the separate runtime for
+    // slow work. The main runtime needs its threads for blocking work to save service registrations
+    // to disk, and a slow DNS server must not hold those up.
     let reached = api
         .long_work
         .run(async move { reach(&name, port).await })

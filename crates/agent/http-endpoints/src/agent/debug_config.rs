@@ -50,7 +50,8 @@ pub fn debug_config(api: &Api) -> Map<String, Value> {
     let Value::Object(mut document) = document else {
         return Map::new();
     };
-    // Consul has no `ServeConsulAgents` field, so it appears only when it is enabled.
+    // The field `ServeConsulAgents` exists only in Tribune. Add it only if its setting is on, so
+    // that by default the response has the same fields as Consul's.
     if api.config.join.serves_consul_agents {
         document.insert("ServeConsulAgents".to_owned(), true.into());
     }

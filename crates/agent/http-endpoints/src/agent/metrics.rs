@@ -39,7 +39,9 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// slow reader misses some summaries.
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
-    // The agent cancels this slot when it stops, or when too many newer streams are open.
+    // Count this stream against the agent's limit on open log and metrics streams. The token
+    // `slot.ended` is cancelled when this stream must end: either the agent is stopping, or it
+    // needs room for a newer stream.
     let slot = api.lifecycle.open_stream(call.transfer.client);
     let telemetry = api.monitoring.telemetry.clone();
     let state = (telemetry.intervals(), telemetry, slot);

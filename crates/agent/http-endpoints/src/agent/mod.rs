@@ -49,8 +49,11 @@ fn revision() -> String {
     revision.to_owned()
 }
 
-/// Returns the first port among the gRPC addresses that this agent has opened, or -1 if there is
-/// none. Until the open addresses are known, all configured ones count.
+/// Returns the port of the first gRPC address in `addresses` that this agent has opened, or -1 if
+/// there is none.
+///
+/// The agent opens its gRPC ports last, so the HTTP API can call this before that has happened. All
+/// of `addresses` are then assumed to be open.
 fn grpc_port(api: &Api, addresses: &[ListenAddress]) -> i32 {
     let open = api.monitoring.grpc_addresses.get();
     let addresses: Vec<_> = addresses
@@ -118,7 +121,8 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     Ok(Reply::json(&rows, api.layout(&call.params)))
 }
 
-/// Returns the routing table of each of this agent's edge load balancers. Consul has no such route.
+/// Returns the route tables of this agent's load balancers, for those balancers that have one.
+/// Consul has no such endpoint.
 pub async fn balancer_routes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(
         &api.monitoring.load_balancers.routes(&call.params)?,

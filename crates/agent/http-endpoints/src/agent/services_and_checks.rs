@@ -215,12 +215,12 @@ async fn change(
     Ok(Reply::done())
 }
 
-/// Chooses the token with which a service or check is synced to the catalog. Normally, that is the
-/// caller's token.
+/// Chooses the ACL token with which the agent writes a registered service or check to the catalog.
+/// Normally, that is the token of the HTTP request that registered it.
 ///
-/// If the caller uses the agent's default token, this returns the token from the request body,
-/// which may be empty. The default token must not be stored with the registration, because it may
-/// change later.
+/// The agent's default token is an exception. It may change later, so it must not be stored with
+/// the registration. In its place, this returns `in_body`, the `Token` field of the registration.
+/// If that field is empty, the registration is stored without a token.
 fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
     if *caller == api.security.access.default_token() {
         in_body.into()

@@ -47,9 +47,11 @@ const CATALOG_VIEW: usize = 0;
 /// endpoints use. They cannot share the slot `CATALOG_VIEW` with the catalog endpoints, which
 /// encode the same result differently.
 pub const HEALTH_VIEW: usize = 1;
-/// A query result caches its JSON encodings in numbered slots. The services of a node can be
-/// encoded as a map or as a list, and this is the slot for the list. The health endpoints use the
-/// same slot number, which is safe because they never run the query for a node's services.
+/// A query result can cache several JSON encodings of itself, each under its own number. The
+/// services of a node can be encoded as a map or as a list, and this is the number for the list.
+///
+/// The value equals `HEALTH_VIEW`. The two encodings cannot overwrite each other, because the
+/// health endpoints never run the query for a node's services.
 const LIST_VIEW: usize = 1;
 /// A query result caches its JSON representations in a small array. This index is past the end of
 /// that array, so using it turns the caching off.
@@ -277,8 +279,9 @@ pub struct Read<'a, T> {
     /// different headers in that case, such as `X-Consul-Query-Backend: streaming`, and Tribune
     /// imitates them. This field affects only the headers.
     pub is_streamed: bool,
-    /// Whether the response's headers report a cache hit, a miss, or neither. This does not affect
-    /// where the data comes from.
+    /// The value of the response header `X-Cache`, if any. It imitates Consul: a `?cached` request
+    /// is reported as a hit if the agent has seen the same request before. It does not affect where
+    /// the data comes from.
     cached: Cached,
     /// True if the response carries the header that reports the effective consistency mode.
     has_mode: bool,
@@ -318,8 +321,10 @@ impl<'a, T: Default> Read<'a, T> {
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {
-            // Consul keeps its cache for this endpoint up to date by streaming. A repeated read is
-            // therefore a cache hit, even if the client's `Cache-Control` asks for revalidation.
+            // Choose the `X-Cache` header that Consul would send: a miss for the first such
+            // request, and a hit for any repetition. Consul keeps this endpoint's cache up to date
+            // by streaming, so it reports a hit even if the client's `Cache-Control` asks for
+            // revalidation. `revalidates` is therefore always false here.
             let cache_key = (
                 self.spec.filter.map(|model| model.name),
                 &self.query,
@@ -397,12 +402,12 @@ impl<'a, T: Default> Read<'a, T> {
     }
 
     /// A query result caches its JSON encodings in numbered slots. This returns the slot to use for
-    /// this request, which is normally `view`, the slot number that the endpoint passes in.
-    /// Endpoints that run different queries may use the same number.
+    /// this request, which is normally `view`, the number that the endpoint passes in.
     ///
-    /// Any endpoint may also run `Catalog::Nothing`, a placeholder query with an empty result.
-    /// There, one endpoint could find another endpoint's JSON in its slot. So that query gets
-    /// `UNSHARED_VIEW`, which turns caching off.
+    /// A request with `?peer` is the exception. Tribune does not support peering, so every endpoint
+    /// answers it with the same empty query, `Catalog::Nothing`. Endpoints with the same slot
+    /// number would then get each other's JSON. So that query gets `UNSHARED_VIEW`, which turns
+    /// caching off.
     fn cache_slot(&self, view: usize) -> usize {
         if self.query.what == Catalog::Nothing {
             UNSHARED_VIEW
@@ -448,7 +453,9 @@ async fn ask(
     let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
     let can_store_copies = !api.config.role.server && !api.membership.is_remote;
     if error.lacks_leader && accepts_copy && is_of_service && can_store_copies {
-        // This function adds the reason why there is no leader, so the caller must not add it too.
+        // If `lacks_leader` is set, the HTTP dispatcher later replaces the error message with its
+        // own explanation of why there is no leader. We write a fuller message below, so clear the
+        // flag.
         error.lacks_leader = false;
         let causes = match api.why_no_leader().await {
             Some(cause) => format!("{cause}. Also, {NO_COPY}"),

@@ -189,8 +189,7 @@ async fn put<N: Noun>(request: RouteRequest<'_>, row: &N) -> Result<Reply, RpcEr
     Reply::of(&decode_row::<N>(&response)?)
 }
 
-/// Decodes the ACL object in a response of the HTTP API. This uses the same decoder as [`list`], so
-/// that each type needs only one decoder.
+/// Decodes the ACL object, such as a token or a policy, in a response of this server's HTTP API.
 fn decode_row<N: Noun>(response: &RouteResponse) -> Result<N, RpcError> {
     response.check()?;
     decode(&response.reply.body, Unknown::Ignore).map_err(|error| {

@@ -71,10 +71,12 @@ pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, Rp
     let (token, meta) = match name.kind {
         IdKind::Accessor => by_accessor(&context, name.id.expose()).await?,
         IdKind::Secret => match by_secret(&context, &context.api, name.id.expose().into()).await? {
-            // A Consul agent allows stale reads when it fetches a token to enforce ACLs itself. It
-            // then gets all the token's rules combined into one policy, because old agents do not
-            // combine policies correctly. A call that does not allow stale reads comes from a user
-            // of `acl/token/self`, who must see the token as it is stored.
+            // Two kinds of callers use this RPC, and `allow_stale` tells them apart.
+            //
+            // A Consul agent sets that option when it fetches a token to enforce ACLs itself. It
+            // gets all the token's rules combined into one policy, because old agents do not
+            // combine policies correctly. A call without the option is taken to come from a user of
+            // `/v1/acl/token/self`, who must see the token as it is stored.
             Some((row, meta)) if context.options.allow_stale => {
                 (Some(token_for_agent(&context, &row, name.id).await?), meta)
             }
@@ -147,7 +149,9 @@ async fn by_secret(
     }
 }
 
-/// Returns the token with all its policies, roles and identities replaced by one merged policy.
+/// Returns a token in the form in which a Consul agent gets it to enforce ACLs. Its policies, roles
+/// and identities are replaced by one policy that combines all their rules, because old Consul
+/// agents do not combine policies correctly themselves.
 async fn token_for_agent(
     context: &Context,
     row: &AclRow,

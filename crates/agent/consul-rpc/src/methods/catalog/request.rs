@@ -150,8 +150,8 @@ impl CatalogRequest {
         if is_agent_syncing {
             options.read.source = Source::Agent;
         }
-        // Add the request's filters to the query. A `TypedQuery` pairs a query with a function that
-        // extracts typed rows from the result, and that function is reused unchanged.
+        // Add the request's filters to the query. Filtering does not change the type of the result,
+        // so keep `rows.rows`, the function that extracts the rows from that result.
         let query = TypedQuery {
             query: self.into_query(context, rows.query, model)?,
             rows: rows.rows,

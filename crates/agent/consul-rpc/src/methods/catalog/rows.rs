@@ -11,7 +11,9 @@ use tribune_state::catalog::{Instance, ServiceRow};
 
 pub(crate) fn service(row: &ServiceRow) -> NodeService {
     let mut service = NodeService::from(row);
-    // If the agent sent an empty map of addresses, return an empty map instead of nil.
+    // A Consul agent compares this service with the one that it has registered, and registers it
+    // again if they differ. An empty map differs from nil in that comparison. So if the agent
+    // registered a map of tagged addresses, return a map, even an empty one.
     if row.tagged_addresses.is_some() {
         service.tagged_addresses.get_or_insert_default();
     }

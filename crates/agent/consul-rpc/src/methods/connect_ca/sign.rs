@@ -24,8 +24,9 @@ use tribune_state::{Caller, Command, Index};
 use super::current_roots;
 use crate::Context;
 
-/// This name is removed from the DNS names in a signing request. The server adds it to every
-/// agent's certificate anyway, and never puts it into a gateway's certificate.
+/// This name is ignored when a Consul agent lists it in a certificate signing request, because the
+/// server decides by itself whether to include it. The server adds it to every agent's certificate,
+/// and never to a gateway's.
 const LOCALHOST: &str = "localhost";
 
 #[derive(Default, Deserialize)]
@@ -267,8 +268,10 @@ async fn finish_issuing(
         .next();
     let leaf = leaf.ok_or(ClusterError::UnknownRequest)?;
     // A Consul agent uses a renewed certificate only if its index is higher than that of the old
-    // one, so report the index after `signed_at`. The no-op `Barrier` write above has advanced the
-    // log at least that far, so the next certificate gets a higher index again.
+    // one. `signed_at` is the Raft index at the time of signing, but signing alone does not advance
+    // that index, so two certificates could get the same one. The no-op `Barrier` write above
+    // advances it by at least one. So report `signed_at + 1`, and the next certificate will get a
+    // higher index again.
     let issued_at = signed_at.0 + 1;
     let issued = IssuedCertificate {
         serial_number: leaf.serial,

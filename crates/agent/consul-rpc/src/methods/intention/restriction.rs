@@ -73,13 +73,13 @@ fn denial_reason(entries: &EntryTables, service: &str) -> Option<String> {
     None
 }
 
-/// Returns the `proxy-defaults` entry and the `service-defaults` entry of `service`, for a search
-/// for security settings. Tribune does not implement sending such settings, for example Envoy
-/// extensions, to Consul's agents. If the search finds one, all connections to the service are
-/// denied, so that it does not run unprotected.
+/// Returns the `proxy-defaults` entry and the `service-defaults` entry of `service`. The caller
+/// searches them for security settings that Tribune cannot send to Consul's agents, such as Envoy
+/// extensions. If it finds one, all connections to the service are denied, so that the service does
+/// not run unprotected.
 ///
-/// The `Config` field of the `proxy-defaults` is cleared, because Consul's agents do receive and
-/// enforce it.
+/// The returned `proxy-defaults` has no `Config` field. Consul's agents do receive that field, so
+/// its settings must not cause a denial.
 fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>> {
     let global = ProxyDefaults {
         name: kind::GLOBAL.to_owned(),

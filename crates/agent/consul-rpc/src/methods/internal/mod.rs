@@ -189,9 +189,10 @@ struct FederationGateways {
 
 /// Lists this datacenter's mesh gateways for WAN federation.
 ///
-/// Consul's servers also list the gateways of other datacenters, because they can reach those
-/// datacenters only through gateways. Tribune's servers connect to each other directly. So a
-/// gateway can simply ask another datacenter for its gateways, with an `Internal.ServiceDump` call.
+/// A Consul server would also list the gateways of other datacenters here, because it needs those
+/// gateways to reach the other datacenters at all. Tribune's servers reach each other directly, and
+/// can forward a call to any datacenter. So a Consul agent that needs another datacenter's gateways
+/// can get them with an `Internal.ServiceDump` call.
 async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
     let found = context.read(query::all_instances()).await?;
     let datacenter = context.api.config.node.datacenter.clone();

@@ -183,8 +183,9 @@ async fn run(
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
 
-    // Estimate the size of the reply. `answer_bytes` uses `write` only for the caller's ACL token,
-    // so this also works for a read-only transaction.
+    // Estimate the size of the reply. The variable `write` holds the options for a write, and is
+    // passed even if the transaction only reads. `answer_bytes` takes only the caller's ACL token
+    // from it.
     let reply_bytes = answer_bytes(api, &write, &operations.ops).await?;
     if reply_bytes > ANSWER_BYTES_MAX {
         return Err(ClusterError::AnswerTooLong.into());
