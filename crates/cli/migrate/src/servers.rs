@@ -47,7 +47,9 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 /// The connect timeout for a server that the operator has declared to be switched off. It is short,
 /// because no answer is expected.
 const SWITCHED_OFF_CONNECT_TIME_MAX: Duration = Duration::from_millis(100);
-/// How long to wait at the end for stop commands that are still running. They are not killed.
+/// The operator can supply a shell command that stops a Consul server (`-stop-command`). Before the
+/// migration exits, it waits this long for such commands to finish. Any that take longer are left
+/// running.
 const COMMAND_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The addresses of the Raft ports, by node name.
@@ -66,7 +68,8 @@ pub(crate) enum Liveness {
     Unknown,
 }
 
-/// Consul's servers that are alive in Tribune's gossip pool.
+/// Returns the Consul servers that Tribune's `report` lists as alive. Tribune knows them because
+/// both products share one gossip pool during a migration.
 pub(crate) fn alive_in_pool(report: &ModeReport) -> Servers {
     let alive = report.consul_servers.iter().filter(|server| server.alive);
     alive

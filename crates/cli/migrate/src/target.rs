@@ -66,8 +66,8 @@ impl Tribune {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
         // `offer_time_max` is how long we wait for Tribune's servers to advertise themselves to
-        // Consul's agents. The default of `-timeout` is longer for waits that need the operator to
-        // do something by hand. This wait does not, so use the normal default.
+        // Consul's agents. The operator does not have to do anything by hand for that, so
+        // `is_manual` is false, which selects the shorter of the two defaults for `-timeout`.
         let is_manual = false;
         let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;
@@ -94,9 +94,9 @@ impl Tribune {
     /// Polls `/v1/operator/mode`, which says whether Tribune accepts writes, until `can_believe`
     /// returns true for a response.
     ///
-    /// `can_believe` should return true for every response from a server that has a leader. If this
-    /// function times out, its error message blames a missing leader, which would otherwise be
-    /// misleading.
+    /// A server without a leader may report an outdated mode. `can_believe` decides whether such a
+    /// response is good enough for the caller. It should accept every response from a server that
+    /// has a leader, because the error after a timeout says that the leader is missing.
     pub async fn believable_report(
         &self,
         can_believe: impl Fn(&ModeReport) -> bool,
@@ -295,7 +295,9 @@ impl Tribune {
     }
 }
 
-/// Whether Consul's agents treat at least one running Tribune server as a server.
+/// Returns true if at least one running Tribune server advertises itself to Consul's agents, so
+/// that they can send it requests. During parts of a migration, Tribune hides its servers from
+/// those agents.
 pub(crate) fn is_offered(report: &ModeReport) -> bool {
     report
         .servers

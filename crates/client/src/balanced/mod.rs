@@ -531,10 +531,13 @@ async fn watch_instances(settings: Settings, began: Instant, known: watch::Sende
                 continue;
             }
         };
-        // If the service has no healthy instance left, look up the nodes whose instances have just
-        // vanished. A node that is gone from the catalog too may only be restarting its agent, so
-        // `follow` keeps using that node's instances for a while. If the node is still there, its
-        // instances were really deregistered.
+        // If the service has no healthy instance left, find out why its instances have vanished, by
+        // looking up their nodes in the catalog. If a node is still there, its instances were
+        // really deregistered.
+        //
+        // If the node is gone too, its agent has left the cluster, as an agent can do when it is
+        // stopped for a restart. The instances may well be running, so the new `Selection` keeps
+        // using them for a while.
         let missing = known.borrow().selection.missing_nodes(&instances);
         let departed = departed_nodes(&transport, missing).await;
         known.send_modify(|known| {
@@ -552,8 +555,9 @@ async fn watch_instances(settings: Settings, began: Instant, known: watch::Sende
     }
 }
 
-/// Returns those of `nodes` that have left the cluster. A node counts as having left if the catalog
-/// does not contain it, or if the lookup fails.
+/// Returns those of `nodes` that are missing from the catalog. Their agents may just be restarting,
+/// so the caller keeps using their service instances for a while. A node whose lookup fails is
+/// returned too, so that its instances stay in use in case of doubt.
 async fn departed_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
     let mut departed = BTreeSet::new();
     for name in nodes {

@@ -220,7 +220,7 @@ fn is_unavailable(status: u16, body: &str) -> bool {
                     .iter()
                     .any(|message| body.contains(message))
         }
-        // Not Implemented, which a retry does not change.
+        // 501 means Not Implemented. That is not a temporary outage, so a retry would not help.
         501 => false,
         _ => status > 500,
     }

@@ -278,10 +278,10 @@ impl Lock {
             return Ok(Attempt::Held { sent_at });
         }
         waiter.refused();
-        // The servers have refused us the lock, so pause before the next attempt. The blocking
-        // query on the key does not always prevent a busy loop. The key may have been deleted with
-        // its holder's session, and a query for a missing key may return after every unrelated
-        // write.
+        // The key looked free, but the servers have refused us the lock, for example because the
+        // previous holder's lock-delay has not passed. Pause before the next attempt. That attempt
+        // starts with a blocking query on the key, but the query can return early and often if the
+        // key does not exist. Without the pause, we could end up in a busy loop.
         sleep(REFUSED_PAUSE).await;
         Ok(Attempt::NotHeld)
     }

@@ -33,8 +33,11 @@ pub(super) struct LockSession {
 }
 
 impl LockSession {
-    /// Creates a session. The request may take until `deadline`, but is always given at least
-    /// `REQUEST_TIME_MAX`, and never more than the client's timeout.
+    /// Creates a session, and waits for the agent's response until `deadline`.
+    ///
+    /// If the deadline is very near or has passed, the request still gets the usual timeout of a
+    /// lock request (`REQUEST_TIME_MAX`), so that it has a chance to succeed. The wait never
+    /// exceeds the client's own timeout.
     ///
     /// # Errors
     /// The request fails, or the runtime shuts down.
@@ -82,16 +85,15 @@ impl LockSession {
 
     /// Records that the session has acquired the lock's key, as proved by a request that was sent
     /// at `sent`. From then on, the key is watched, and the lock is reported as lost if the session
-    /// stops holding it.
+    /// stops holding the key, or if renewals fail for too long.
     ///
-    /// The lock is also reported as lost if renewals fail for too long, although the session may
-    /// then still hold the key on the servers. So a little after any loss, a background task
-    /// destroys the session, even if the program keeps its `LockGuard`. The program may still be
-    /// working, so the task deliberately does not release the key first. Destroying a session that
-    /// holds a key starts the lock-delay, which keeps other programs out for a while.
+    /// After a loss, the session may still hold the key on the servers, so a background task
+    /// destroys the session a little later. The program may still be working at that point, so
+    /// other programs should be kept out for a while. The task therefore destroys the session
+    /// without releasing the key, which makes the servers apply the lock-delay.
     ///
-    /// Dropping the `LockSession` shows that the program has stopped working. That cancels the
-    /// task, and starts a different cleanup, which releases the key before it destroys the session.
+    /// If the program drops this `LockSession` before then, it has stopped working. The task is
+    /// then cancelled, and the key is released before the session is destroyed.
     pub(super) fn hold(&mut self, sent: Duration) {
         self.alive.confirm(sent);
         let lock = self.lock.clone();
@@ -109,12 +111,11 @@ impl LockSession {
         });
     }
 
-    /// Releases the lock's key and destroys the session. Returns true if the session held the key
-    /// until this call, and false if it did not.
+    /// Releases the lock's key and destroys the session. Returns false if the session is known to
+    /// have lost the key before this call, and true otherwise.
     ///
-    /// The first attempt to release the key may fail with a transient error, and the key may turn
-    /// out to be released later. We then cannot tell whether the session still held the key, and
-    /// return true.
+    /// If the release has to be retried, an earlier attempt may have succeeded unnoticed. A key
+    /// that is found to be free then proves no loss, so the result is true.
     ///
     /// # Errors
     /// If the key may still be held.
@@ -189,13 +190,17 @@ async fn release_key_with_retries(
     time_max: Duration,
 ) -> Result<bool, Error> {
     match release_key(lock, session, time_max).await {
-        // Retry only if the agent has responded with a transient error. If it has not responded at
-        // all, return the error to the caller. The caller then drops the `LockSession`, which
-        // starts a background task that keeps trying to release the key.
+        // The agent has responded with a transient error, so try again to release the key.
+        //
+        // If the agent has not responded at all, we do not keep the caller waiting, and return the
+        // error. The caller then drops the `LockSession`, which starts a background task that keeps
+        // trying to release the key.
         Err(error @ Error::Status { .. }) if error.is_transient() => {
             tokio::select! {
                 biased;
-                // A failed watch says nothing about the key, so the retries then decide alone.
+                // Succeed as soon as a read shows that our session has let go of the key. If
+                // reading the key fails, this branch is disabled, and the branch below keeps
+                // repeating the release request.
                 Ok(()) = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
                 retried = timeout(time_max, repeat_release(lock, session, time_max)) => {
                     // The first request to release the key may have taken effect despite its error.
@@ -304,14 +309,11 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// expired the session themselves, unless they are down too.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// After this client has reported a lock as lost, it waits this long before it destroys the lock's
-/// session. That gives the program time to stop its work and drop its `LockGuard`. If the session
-/// still holds the key on the servers, the drop releases it, which spares the next holder the
-/// lock-delay.
+/// session. That gives the program time to stop its work and drop its `LockGuard`.
 ///
 /// This must be longer than one second, which is how long `tribune lock` gives its child process to
-/// stop after losing the lock. If someone deletes the lock's key, no lock-delay applies. Another
-/// `tribune lock` therefore waits for our session to end, and takes that as the sign that our child
-/// process has stopped.
+/// stop after losing the lock. A competing `tribune lock` can take the end of our session as the
+/// sign that our child has stopped. If the session ended sooner, both children could run at once.
 const STOP_TIME: Duration = Duration::from_secs(2);
 /// The `wait` time of the blocking query with which a lock's holder watches the key. It is short,
 /// so that a dead connection is noticed soon.

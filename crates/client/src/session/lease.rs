@@ -17,9 +17,8 @@ pub(crate) struct Lease {
     ttl: Duration,
     /// How long the lease stays valid after the session was confirmed to be alive.
     span: Duration,
-    /// The value to use for `span` if the session has no lock-delay, or only a negligible one.
-    /// Normally `span` is a little shorter than the lock-delay, because nobody else can take the
-    /// session's locks during that time, even if the session has ended.
+    /// How long the lease stays valid after a successful renewal, if the session has no lock-delay
+    /// or only a negligible one. For other sessions, that length is derived from the lock-delay.
     span_without_delay: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
@@ -49,13 +48,13 @@ impl Lease {
         }
     }
 
-    /// Starts to track how long this client may assume that a session is alive, for a session whose
-    /// lock-delay is not known yet.
+    /// Starts a lease for a session whose lock-delay is not known yet. The lease is the period
+    /// after each successful renewal in which this client assumes that the session is alive.
     ///
     /// That period is normally a little shorter than the lock-delay, because nobody else can take
     /// the session's locks during that time. So we assume the default lock-delay until the first
-    /// renewal reports the real one. If the session turns out to have no lock-delay, the period is
-    /// the session's TTL.
+    /// renewal reports the real one. If the session has no lock-delay, no period is completely
+    /// safe, and we settle for the session's TTL.
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
         let span_without_delay = ttl.max(SPAN_WITHOUT_DELAY);
         Lease {
@@ -138,22 +137,19 @@ pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
 /// A lock-delay below this value is treated as no delay. Programs set a tiny value when they want
 /// to disable the delay.
 ///
-/// After a renewal, a session's locks are safe only for the length of the lock-delay, so this
-/// client normally renews the session several times within that period. With a tiny lock-delay, it
-/// would flood the agent with renewals.
+/// A session can be invalidated at any moment, and only the lock-delay then keeps others from
+/// taking its locks. To notice that in time, this client renews the session several times per
+/// lock-delay. With a tiny lock-delay, it would flood the agent with renewals.
 const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
 /// The servers limit every lock-delay to this value.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
-/// If a session has no lock-delay, a program may assume that it still holds the session's locks for
-/// this long after each successful renewal.
+/// If this client's own lock has a session without a lock-delay, the program may assume that it
+/// still holds the lock for this long after each successful renewal.
 ///
-/// Without a lock-delay, another program can take the locks as soon as the session is invalidated,
-/// so some risk always remains. This value protects against one cause of invalidation, a failure of
-/// the session's node. Gossip needs two seconds to detect a failed node. By then, the program
-/// already regards its locks as lost.
-///
-/// This value applies to the sessions that this client creates for its own locks. For other
-/// sessions, see `Lease::of_unknown`.
+/// Without a lock-delay, another program can take the lock as soon as the session is invalidated,
+/// so some risk always remains. This value protects against one cause of invalidation: a failure of
+/// the agent through which the session is renewed. The renewals stop at once, but gossip needs two
+/// seconds to detect the failure. By then, the program already regards its lock as lost.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 /// How soon a failed renewal is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -110,7 +110,9 @@ impl Sessions<'_> {
     /// # Ok(()) }
     /// ```
     pub fn keep_alive(&self, id: &str, ttl: Duration) -> KeepAlive {
-        // The session's lock-delay is unknown until the first renewal reports it.
+        // The session's lock-delay determines how long we may rely on the session after each
+        // renewal. We know only the session's id and TTL, so `of_unknown` assumes the default
+        // lock-delay until the first renewal reports the real one.
         let lease = Lease::of_unknown(clock::now(), ttl);
         KeepAlive::start(self.0.clone(), id.to_string(), lease)
     }
@@ -199,8 +201,12 @@ impl KeepAlive {
         &self.id
     }
 
-    /// Returns true if the session counts as lost. The result is accurate even right after the
-    /// program was suspended, when [`KeepAlive::lost`] returns a moment late.
+    /// Returns true if the session has ended, or has gone without a successful renewal for so long
+    /// that it may have ended.
+    ///
+    /// This method reads the clock itself, so it is accurate even right after the program was
+    /// suspended. [`KeepAlive::lost`] depends on a background task, which needs a moment to wake
+    /// up.
     ///
     /// ```no_run
     /// # use tribune_client::*;

@@ -84,8 +84,9 @@ pub fn verify(
     now: UnixTime,
 ) -> Result<(), Error> {
     let mut leaf = parse_for_role(leaf, role)?;
-    // webpki rejects a leaf certificate that is marked as a CA. We want to accept it, so remove the
-    // extension that carries the mark.
+    // Go and OpenSSL accept a leaf certificate that is marked as a CA, but webpki rejects it. So
+    // remove the extension with that mark from the copy that webpki sees. The signature is still
+    // verified against the original bytes.
     leaf.extensions
         .retain(|extension| extension.id != BASIC_CONSTRAINTS);
     let others = others.get(..INTERMEDIATES_MAX).unwrap_or(others);
@@ -145,10 +146,11 @@ pub fn verify(
         now,
         &algorithms,
     );
-    // webpki's error can be misleading in two cases, so replace it with the real cause:
+    // webpki's error can hide the real cause in two cases, so replace it:
     // - A CA certificate failed our own checks above, so we did not pass it to webpki. webpki then
     //   only reports an unknown issuer.
-    // - `OriginalBytesVerifier` was asked to check a signature with an RSA key that is too short.
+    // - An issuer's RSA key is too short. webpki only sees that a signature check has failed, but
+    //   our signature verifier has recorded the reason in `has_weak_key`.
     verified.map_err(|error| match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             exclusion_reason.unwrap_or(error)
@@ -187,8 +189,10 @@ fn copy_intermediate<'a>(
 
 /// Parses a certificate, and checks that its extended key usages allow `role`.
 ///
-/// The result is later encoded again and verified by webpki. It omits the usages and the
-/// certificate policies, because webpki rejects some valid values of both.
+/// The result is used to build a copy of the certificate for webpki, whose signature is still
+/// checked against the original bytes. The copy omits two extensions that webpki might wrongly
+/// reject: the usages, which this function has checked, and the certificate policies, of which we
+/// accept any.
 fn parse_for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
     let mut fields = Fields::of(certificate)
         .ok_or(CertificateError::BadEncoding)?
@@ -250,8 +254,9 @@ fn apply_root_constraints(
 /// copy to its original, because the signature is valid only for the original.
 #[derive(Debug, Default)]
 struct Copies<'a> {
-    /// One pair for each certificate that was rewritten for webpki: its to-be-signed bytes after
-    /// the rewrite, and before it.
+    /// We give webpki copies of certificates from which we have removed the fields that it would
+    /// reject. Each pair holds the signed portion of one copy, and that of its original. The
+    /// original is needed to verify the issuer's signature.
     bodies: Vec<(Vec<u8>, &'a [u8])>,
     /// Set when a signature is checked against an RSA key that is too short, to explain the error.
     has_weak_key: AtomicBool,
@@ -269,9 +274,11 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// Wraps a signature algorithm, so that it verifies a certificate's original bytes. webpki sees
-/// only rewritten certificates, without the fields that it would reject, and their bytes differ
-/// from what the issuer signed.
+/// A signature algorithm for webpki that verifies a certificate's original bytes.
+///
+/// This module removes the fields that webpki would reject from each certificate, and gives webpki
+/// the modified copy. The issuer's signature does not match that copy, so this wrapper looks up the
+/// original and verifies that instead.
 #[derive(Debug)]
 struct OriginalBytesVerifier<'a> {
     algorithm: &'a dyn SignatureVerificationAlgorithm,

@@ -45,8 +45,9 @@ pub(super) fn apply(constraints: &[u8], leaf: &Fields<'_>) -> Option<Vec<u8>> {
         for name in &names {
             // A list constrains only the types of names for which it has an entry.
             let is_constrained = bases.iter().any(|base| base.tag == name.tag);
-            // The name must be within a permitted list, and outside an excluded one. A name that
-            // cannot be parsed fails either way.
+            // A CA's constraints are a list of permitted names and a list of excluded names. `name`
+            // must match the first kind of list, and must not match the second kind. If `name`
+            // cannot be parsed, the certificate is rejected.
             if is_constrained && is_within_any(name, &bases)? != must_match {
                 return None;
             }

@@ -138,8 +138,11 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Rewrites a certificate so that webpki can read its key and names: as X.509 version 3, and
-/// without certificate policies. The signature of the result may be invalid.
+/// Returns a copy of a certificate that webpki can parse. webpki rejects X.509 version 1 and
+/// critical certificate policies, so the copy is version 3 and has no policies.
+///
+/// The changes can invalidate the issuer's signature. The copy is still good for reading the
+/// certificate's public key and names.
 pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     Fields::of(certificate)
         .and_then(|fields| fields.without_policies().certificate())

@@ -328,12 +328,13 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     parsed.map_err(|error| not_pem(path, &error))
 }
 
-/// Reads a certificate or key file, and removes indentation and byte-order marks. `path` may also
-/// name an open file descriptor, such as the `/dev/fd/63` that a shell passes for `<(command)`.
+/// Reads a certificate or key file, and removes indentation and byte-order marks.
 ///
 /// # Errors
-/// The file cannot be read or is too long. Named pipes and devices are refused too, because they
-/// may have no writer, and reading them would then block forever.
+/// The file cannot be read, is too long, or is not a regular file. The last rule exists because
+/// reading a named pipe without a writer would block forever. It does not apply to `/dev/null`, nor
+/// to an inherited descriptor such as `/dev/fd/63`, for which a shell has already started the
+/// writer in `<(command)`.
 pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let failed = |error| TlsError::new(path, error);
     let is_allowed_special_file =

@@ -131,10 +131,10 @@ fn may_be_root(refusal: &CertificateError) -> bool {
             // webpki reports `Other` if, among other things, a server's certificate is marked as a
             // CA.
             | CertificateError::Other(_)
-            // webpki also reports a wrong name if a certificate has no subject alternative names at
-            // all, which we tolerate if the user has configured that very certificate as trusted. A
-            // certificate that lists only other names still fails, because the caller checks the
-            // names again with `verify_name_of_root`.
+            // webpki reports a wrong name even if the certificate has no subject alternative names
+            // at all. We accept a certificate without names if the user has configured that exact
+            // certificate as trusted, so this error is not final. The caller checks the names
+            // again, and still rejects a certificate that is meant for other hosts.
             | CertificateError::NotValidForNameContext { .. }
     )
 }

@@ -106,8 +106,9 @@ struct Reading {
     /// The services, checks or node that have changed locally since this read of the catalog began.
     /// The result of the read may be older than these changes.
     changed_meanwhile: SortedSet<Item>,
-    /// True if all of the agent's registrations are compared with the catalog. False if only those
-    /// that are waiting to be written are compared.
+    /// True if this read of the catalog is for a full sync, which compares all of the agent's
+    /// registrations with the catalog. False if the read only precedes a write, so that the agent
+    /// can skip queued changes that the catalog already has.
     is_full: bool,
     /// The deadline for this read of the catalog. If the read is still unanswered when a full sync
     /// becomes due after this time, the agent abandons it and starts a new read.
@@ -200,8 +201,10 @@ pub(crate) fn on_full_sync(state: &mut State) {
     let is_busy = state.sync.is_busy();
     state.sync.is_full_sync_postponed = is_busy;
     if is_busy {
-        // Postpone the full sync. `flush` starts it once all queued changes have been written. Set
-        // a timer as well, in case new changes keep arriving and the queue never empties.
+        // A full sync begins by reading the catalog, and must not overlap with the read or write
+        // that is under way. So postpone it. `flush` starts it once all queued changes have been
+        // written. Set a timer as well, in case new changes keep arriving and the queue never
+        // empties.
         state
             .schedule
             .timers
@@ -237,9 +240,9 @@ pub(crate) fn flush(state: &mut State) {
     if sync.is_full_sync_postponed && !is_busy && !sync.is_held && sync.queue.is_empty() {
         return on_full_sync(state);
     }
-    // After replacing a Consul agent on this node, the agent does not know the statuses of its
-    // checks yet. It must not write to the catalog until it has read them from there, or has run
-    // the checks.
+    // If Tribune has just replaced Consul on this node, the statuses of the checks are not known
+    // yet, and a write would report healthy services as critical. So do not write until the
+    // statuses have been read from the catalog, or the checks have run.
     let awaits_results = matches!(state.inheritance, Inheritance::AwaitsResults(_));
     if is_busy || awaits_results || sync.is_held || sync.queue.is_empty() {
         return;
@@ -340,7 +343,9 @@ fn on_written(state: &mut State, written: &[(QueuePosition, Item)]) {
     sync.failures = 0;
     sync.items_max = (sync.items_max * 2).min(ITEMS_PER_ENTRY_MAX);
     sync.node_is_synced |= writes_node(&state.tokens, written);
-    // The token of a removed service or check is needed only while its removal is still queued.
+    // For each service or check that was removed locally, we keep an ACL token with which to
+    // deregister it from the catalog. Drop the tokens whose deregistration has left the queue of
+    // pending writes.
     state
         .tokens
         .of_removed
@@ -380,7 +385,7 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
     if let [(_, item)] = sent.as_slice() {
         // When a service or check is removed from the agent, `of_removed` saves an ACL token with
         // which to deregister it from the catalog. If ACLs have just denied that deregistration,
-        // forget the saved token.
+        // forget the saved token, so that the next attempt falls back to the agent's default token.
         state.tokens.of_removed.remove(item);
         // The agent retries denied writes every few seconds. If this was one of those retries, the
         // denial has already been logged and recorded, so do not do that again.
@@ -515,10 +520,11 @@ fn queue_node_first(state: &mut State) {
         return;
     }
     // The next queued service or check has its own ACL token, which may not be allowed to create
-    // the node in the catalog. So queue the node one position ahead of it.
+    // the node in the catalog. So put the node at the front of the queue. It is then created first,
+    // with the agent's token.
     //
-    // The subtraction fails if the queue starts at position 0. Only this function uses that
-    // position, so the node is then already first.
+    // Ordinary queue positions start at 1. If the front is at position 0, an earlier call has
+    // already put the node there.
     let Some(position) = first_position.checked_sub(1) else {
         return;
     };
@@ -617,8 +623,10 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
         if check.is_synced(in_catalog, is_output_deferred) {
             continue;
         }
-        // If the check has not run yet, the catalog may still show its output from before a
-        // restart. If nothing else differs, updating the catalog is not urgent, so defer it.
+        // If the check has not run since the agent started, it has no real output yet, while the
+        // catalog may still show its output from before the restart. Writing now would only erase
+        // that text. So if nothing but the output differs, schedule a delayed write, as for any
+        // change of output.
         let has_run = check.history.results != 0;
         let ignores_output = true;
         if !has_run && check.is_synced(in_catalog, ignores_output) {
@@ -683,10 +691,10 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         }
     }
 
-    // Each registration carries a copy of the node. With `skip_node_update`, the servers use that
-    // copy only to create the node if it does not exist yet. After the first service's
-    // registration, the node is sure to exist. So drop the node's metadata and tagged addresses
-    // from the other services' registrations, to make the write smaller.
+    // Each `Register` command in this write carries a copy of the node. `skip_node_update` is true
+    // if the node needs no update, and the servers then use the copy only to create a missing node.
+    // The first command with a service takes care of that. So drop the node's metadata and tagged
+    // addresses from the later ones, to make the write smaller.
     let with_service = registers
         .values_mut()
         .filter(|registration| skip_node_update && registration.service.is_some());

@@ -70,8 +70,9 @@ pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
         Item::Check(id) => state.checks.get(id).map(|check| check_token(state, check)),
     };
     let token = registered_with.unwrap_or_else(|| {
-        // The node itself and deregistered services or checks have no token of their own. Use
-        // `acl.tokens.agent`, or else the token that was remembered at deregistration.
+        // `item` is the node itself, or a service or check that has been removed from the agent.
+        // Use `acl.tokens.agent` if it is set. Otherwise, a removed service or check uses the token
+        // that `of_removed` has saved for its deregistration from the catalog.
         let of_removed = state.tokens.of_removed.get(item);
         tokens.agent.or(of_removed.unwrap_or(&Caller::Anonymous))
     });
@@ -99,9 +100,11 @@ fn check_token(state: &State, check: &Check) -> Caller {
         return token;
     }
 
-    // A node-level check from a configuration file may fall back to `acl.tokens.agent`. The
-    // exception is an alias check of another node. It also uses its token to read that node's
-    // health from the catalog, and must not borrow the agent's own token for that.
+    // If a node-level check from a configuration file has no token, it is written to the catalog
+    // with `acl.tokens.agent`.
+    //
+    // An alias check of another node does not get that token. It also uses its token to read the
+    // other node's health, and would reveal in its status what only the agent is allowed to read.
     let tokens = &state.tokens.of_agent;
     let reads_other_node = matches!(check.plan.run, Run::Follow(..));
     if check.persisted.service.is_empty() && !reads_other_node {
@@ -193,16 +196,19 @@ const DOUBLINGS_MAX: u32 = 16;
 /// agent has to poll, because nothing notifies it when an ACL policy is fixed.
 const REPEAT_PAUSE: Duration = Duration::from_secs(4);
 const REPEAT_JITTER: Duration = Duration::from_secs(1);
-/// The maximum number of denied catalog writes to retry at a time, since each service or check
-/// needs a request of its own.
+/// The agent periodically retries the catalog writes that ACLs have denied. One round retries at
+/// most this many services and checks, to limit the load on the servers. Any others get their turn
+/// in later rounds.
 const REPEATED_ITEMS_MAX: usize = 16;
 
 /// Records that ACLs denied a catalog write that contained only `item` (the node, a service or a
 /// check), and schedules a retry.
 pub(crate) fn note_denied(state: &mut State, item: &Item) {
-    // An agent may run without a token of its own, and leave it to the servers to maintain its node
-    // in the catalog. So do not record the denial of a write without a token, unless it was for a
-    // registered service or check.
+    // Add `item` to the denied writes, which the agent retries every few seconds.
+    //
+    // Skip that if the write had no token, and was not for a registered service or check. An agent
+    // may deliberately run without a token and let the servers maintain its node in the catalog, so
+    // such a denial is expected.
     let has_token = !state.tokens.of_write.is_anonymous();
     if has_token || is_registered(state, item) {
         state.tokens.denied.insert(item.clone());

@@ -45,7 +45,9 @@ fn json_fields<T: Serialize + ?Sized>(registration: &T) -> Map<String, Value> {
     fields
 }
 
-/// The JSON key under which a row stores the fields that the replicated state does not interpret.
+/// A catalog row of a service or check keeps the API fields that only clients use in a single JSON
+/// string. This is the key of that string when the row is serialized, and must match the row's
+/// `#[serde(rename)]`.
 const PACKED_FIELDS_KEY: &str = "*";
 
 impl ChangedField {

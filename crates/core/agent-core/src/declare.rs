@@ -19,8 +19,8 @@ use crate::state::State;
 /// Validates the services and checks of the configuration files, and returns every error that an
 /// agent with these settings would find. Each error names the faulty definition.
 ///
-/// [`RequestError::NotFound`] means that a check refers to a service that is in no file. A running
-/// agent accepts that check if the service was registered through the API.
+/// A check whose service is in no file yields [`RequestError::NotFound`]. That may be a false
+/// alarm, because this function cannot see the services that were registered through the API.
 pub fn refusals(settings: Settings, declared: Declarations) -> Vec<RequestError> {
     validate(&State::new(settings), declared).refusals
 }

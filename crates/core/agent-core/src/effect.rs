@@ -37,7 +37,8 @@ pub enum Effect {
     Note(Note),
 }
 
-/// A node to read for an alias check.
+/// A request to read a node's services and health checks from the catalog, for an alias check that
+/// mirrors the health of that node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follow {
     pub check: CheckId,
@@ -83,7 +84,8 @@ pub enum Note {
     },
     /// A check has stopped flapping, so its real status is reported again.
     Released { check: CheckId },
-    /// The end of the file of registrations was damaged and is ignored.
+    /// The file in which the agent saves its services and checks has a damaged end, which the agent
+    /// has ignored.
     Torn {
         /// How many bytes the agent has skipped at the end of the file in which it saves its
         /// services and checks. They could not be parsed, which happens if a crash interrupts a
@@ -99,8 +101,8 @@ pub enum Note {
         /// the service that the old check belonged to. It is empty if the old check belonged to the
         /// node.
         from: ServiceId,
-        /// The id of the service that the new check belongs to. The field `from` holds the service
-        /// of the old check, which the new one has replaced because both have the same check id.
+        /// The id of the service that the newly registered check belongs to. It is empty if that
+        /// check belongs to the node.
         by: ServiceId,
     },
     /// A check was registered again with another definition.

@@ -89,8 +89,8 @@ pub struct FollowResult {
 /// The rows of a node that an alias check follows.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FollowedNode {
-    /// The catalog indexes that came with these services and checks. The next blocking query for
-    /// the node waits for higher ones.
+    /// The `X-Consul-Index` values with which the catalog returned `services` and `checks`. The
+    /// alias check's next blocking queries wait for higher indexes.
     pub at: SeenIndexes,
     pub services: BTreeSet<ServiceId>,
     /// The checks of the node and of its services.
@@ -154,8 +154,9 @@ pub enum Request {
     ProxyPort(ServiceId, u16),
 }
 
-/// What the service mesh knows about running proxies, by service id. A proxy may keep running after
-/// its id was deregistered.
+/// The ports and configuration problems of the mesh proxies that run on this machine, by service
+/// id. An id may be missing from the agent's services, because a proxy can keep running after it
+/// was deregistered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxyFacts {
     /// The port on which each proxy listens. These ports are not assigned to other sidecars.

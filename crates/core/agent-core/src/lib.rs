@@ -146,10 +146,10 @@ impl AgentCore {
     /// removed from disk. With a fresh timestamp, the next start would take those results for
     /// recent and restore them.
     pub fn may_write_heartbeat(&self) -> bool {
-        // After a long stop or a reboot, the heartbeat may be written only once the outdated check
-        // results are gone from disk. The agent's first save replaces the whole file of
-        // registrations and leaves those results out, so it is enough to check that one save has
-        // succeeded.
+        // The heartbeat is a timestamp on disk that tells the next start whether the saved check
+        // results are recent. After a long stop or a reboot they are not, so they must be gone from
+        // disk before a fresh timestamp is written. The agent's first save replaces the whole file
+        // and leaves those results out, so one successful save is enough.
         let is_rewritten = self.state.journal.saved > 0;
         self.downtime == Downtime::Brief || is_rewritten
     }
@@ -159,8 +159,8 @@ impl AgentCore {
         &self.state.settings.node.node
     }
 
-    /// Replaces the agent's tokens. Tokens are deliberately kept out of inputs and effects, so that
-    /// a recording of those contains no secrets of the agent.
+    /// Replaces the agent's ACL tokens. This is a method rather than an `Input`, because inputs can
+    /// be recorded to replay a run, and such a recording should not contain the agent's secrets.
     pub fn set_tokens(&mut self, tokens: AgentTokens) {
         self.state.tokens.of_agent = tokens;
         self.state.tokens.retries = 0;
@@ -204,7 +204,9 @@ impl AgentCore {
             .all(|item| self.state.tokens.repeated.contains(item))
     }
 
-    /// The listeners that the proxy of a service opens for its checks.
+    /// Returns the paths and ports that the mesh proxy of `service` must open for that service's
+    /// health checks. The agent probes those instead of the service, which only the proxy can
+    /// reach.
     pub fn exposed_paths(&self, service: &ServiceId) -> Vec<tribune_api::proxy::ExposePath> {
         let checks = &self.state.checks;
         checks
@@ -247,8 +249,9 @@ impl AgentCore {
 
     /// Handles an input that arrived at `now` and returns the effects. `now` never goes back.
     pub fn step(&mut self, now: Duration, input: Input) -> Vec<Effect> {
-        // The caller may report that the machine was suspended, and an overdue timer may reveal the
-        // same suspension. Use the longer of the two durations, not their sum.
+        // If the machine was suspended, deadlines such as TTLs are extended by the length of the
+        // pause. The caller may report a pause, and an overdue timer may reveal the same one. So
+        // use the longer of the two durations, not their sum.
         let reported_pause = if let Input::Suspended(span) = &input {
             *span
         } else {

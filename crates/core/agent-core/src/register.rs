@@ -351,9 +351,11 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         Origin::File | Origin::Disk => {}
     }
 
-    // Find out whether the same check is already registered, in which case it can keep running. An
-    // "eager" check, which probes its service's port rapidly while the service starts, never counts
-    // as unchanged. It must be restarted, so that it runs immediately after each registration.
+    // Find out whether the same check is already registered, in which case it can keep running.
+    //
+    // An "eager" check is the exception. It has no address of its own, and probes its service's
+    // port rapidly at first, to notice quickly when the service is up. A new registration may mean
+    // that the service has restarted, so such a check starts over.
     let is_unchanged = old.is_some_and(|old| {
         old.plan == ready.plan && old.persisted.service == service_id && !old.is_eager()
     });
@@ -553,8 +555,7 @@ pub(crate) fn ready_check(
     let target = registered.and_then(|service| service.target(&state.settings));
     let scope = CheckScope {
         target: target.as_deref(),
-        // This check is registered on its own, not inside a service's definition. The API therefore
-        // shows an omitted interval or timeout as zero, rather than as an empty string.
+        // This check is registered on its own, not nested in a service's definition.
         within_service: false,
     };
     let is_service_unknown = !service.is_empty() && registered.is_none();

@@ -24,9 +24,11 @@ pub struct Settings {
     pub primary: String,
     pub has_acl: bool,
     pub has_mesh: bool,
-    /// The value of `acl.enable_token_replication` in this server's configuration. The Raft state
-    /// can override it, so call `ServerContext::lacks_tokens` to find out whether token replication
-    /// is actually off.
+    /// The value of `acl.enable_token_replication` in this server's configuration.
+    ///
+    /// Once ACL replication has been set up, all servers use the value that is stored in the Raft
+    /// state, which can differ from this one. `ServerContext::lacks_tokens` says whether token
+    /// replication is actually off.
     pub has_all_tokens: bool,
     pub replication_token: Caller,
     pub initial_management: Caller,
@@ -121,8 +123,8 @@ impl<'a> ServerContext<'a> {
             return true;
         }
         // Token replication is on, but tokens may still be missing from a time when it was off.
-        // Ignore that if this datacenter has been the primary, because a primary has all global
-        // tokens by definition.
+        // That does not apply to a former primary: it had all global tokens while it was the
+        // primary, and has kept replicating all of them since.
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
@@ -131,12 +133,12 @@ impl<'a> ServerContext<'a> {
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
-        // Detect a `primary_datacenter` setting that names this datacenter, but was outdated when
-        // the servers loaded it, because another datacenter had been promoted in the meantime.
+        // Detect that the operator has set `primary_datacenter` to this datacenter, and that the
+        // servers have ignored the new value because it seemed to predate the latest promotion.
         //
-        // Warn only if the setting was loaded after the latest promotion, because it is normal for
-        // a promotion to override an older setting. That is so if the number of promotions when it
-        // was loaded (`configured_in`) equals the current number (`term`).
+        // It is normal for a promotion to override an older setting. So warn only if no promotion
+        // has happened since the servers loaded the value. `configured_in` is the number of
+        // promotions at that time, and `term` is the current number.
         let is_ignored = ownership.configured == name
             && ownership.configured_in == self.claim()?.term
             && !ownership.is_taking_over
@@ -191,13 +193,13 @@ impl<'a> ServerContext<'a> {
         access.into_iter().chain(entries)
     }
 
-    /// Returns the record in the Raft state that says which datacenter is the primary. If there is
-    /// none yet, returns a default record that names this datacenter, even on a secondary. To find
-    /// out which datacenter is the primary, call `primary` instead.
+    /// Returns the record in the Raft state that says which datacenter is the primary. It is the
+    /// starting point for updates to that record. To simply find out which datacenter is the
+    /// primary, call `primary` instead.
     ///
-    /// `OwnershipReconciler` writes a record only when the `primary_datacenter` setting differs
-    /// from the result of this function. If the default followed that setting, a secondary would
-    /// never write its first record.
+    /// If no record is stored yet, the result is a placeholder that names this datacenter. On a
+    /// secondary, the placeholder differs from the `primary_datacenter` setting. That difference is
+    /// what makes `OwnershipReconciler` store the first real record.
     pub fn ownership(self) -> Ownership {
         self.view
             .copies()
@@ -216,9 +218,11 @@ impl<'a> ServerContext<'a> {
     /// Builds the payload of a Raft command that stores which datacenter is the primary
     /// (`ownership`), and which data this datacenter must replicate from other datacenters.
     ///
-    /// The data to replicate always includes the KV prefixes in `kv_replication`. ACLs and
-    /// configuration entries can be included only if `ownership` names another datacenter as the
-    /// primary. Pass `None` for `ownership` if the Raft state has no record of the primary yet.
+    /// The KV prefixes in `kv_replication` are always replicated. If `ownership` names another
+    /// datacenter as the primary, configuration entries and ACLs are added, provided that the mesh
+    /// and ACLs are enabled. ACLs are left out in a secondary that manages its own tokens.
+    ///
+    /// Pass `None` for `ownership` if the Raft state has no record of the primary yet.
     pub(crate) fn update(self, ownership: Option<Ownership>) -> OwnershipUpdate {
         let stream = |source: &String, lacks_tokens| StreamSettings {
             source: source.clone(),
@@ -239,18 +243,19 @@ impl<'a> ServerContext<'a> {
         }) = &ownership
             && primary != self.name()
         {
-            // A former primary already has all tokens. It keeps replicating them all, even if token
-            // replication is off in its settings.
+            // A former primary may never have turned on `acl.enable_token_replication`, because a
+            // primary has nothing to replicate. It holds all tokens, though, and keeps that set
+            // complete by replicating all of them regardless of the setting.
             let lacks_tokens = !self.settings.has_all_tokens && !was_primary;
             for scope in self.owned_scopes() {
                 let is_access = scope == CopyScope::Access;
                 // A secondary that was never set up to replicate ACLs keeps its own ACL data, but a
                 // former primary must replicate the new primary's.
                 //
-                // `has_own_tokens` recognizes a former primary only from the Raft state. The update
-                // that we are building may be the one that demotes this datacenter, and the Raft
-                // state then still shows it as the primary. So also check `was_primary`, which
-                // comes from the new record.
+                // `has_own_tokens` recognizes a former primary only from the Raft state. This
+                // function may be building the very command that demotes this datacenter, and the
+                // Raft state does not show the demotion yet. So also check `was_primary` from the
+                // `ownership` argument, which does show it.
                 let keeps_own_acl_data = is_access && !was_primary && self.has_own_tokens();
                 if !keeps_own_acl_data {
                     streams.insert(scope, stream(primary, is_access && lacks_tokens));
@@ -258,9 +263,10 @@ impl<'a> ServerContext<'a> {
             }
         }
         OwnershipUpdate {
-            // This update was computed from the stored record of the primary and of the data to
-            // replicate. Pass the index at which that record last changed. If it changes again
-            // before this update is applied, the state machine ignores the update as outdated.
+            // This function has read from the Raft state which datacenter is the primary, and what
+            // we replicate. `checked_at` is the index at which those facts last changed. If they
+            // change again before our command is applied, the state machine ignores the command as
+            // outdated.
             checked_at: self.view.copies().reconciled_at(),
             ownership,
             streams,

@@ -19,7 +19,8 @@ use tribune_state::{Permissions, View};
 
 use crate::logins::awaits_primary;
 
-/// A status message lists at most this many rows by name.
+/// The replication status names the rows that differ between this datacenter and the one that it
+/// replicates from. It names at most this many.
 const NAMES_MAX: usize = 10;
 /// A list of differences shows at most this many rows.
 const ROWS_MAX: usize = 1000;
@@ -120,13 +121,13 @@ fn pending_revocations<'a>(
         .filter(move |(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// Returns true if this datacenter is a former primary, and the new primary may have been promoted
-/// while this datacenter still ran an older version of Tribune.
+/// Returns true if this datacenter is a former primary that fails to recognize the new primary,
+/// probably because the promotion happened while this datacenter ran an older version of Tribune.
+/// Callers use this to tell that case from a primary that is really an unrelated cluster.
 ///
 /// Datacenters recognize each other by their histories of replicated writes, which older versions
-/// do not keep. After such a promotion, the new primary therefore looks like an unrelated cluster.
-/// This function rules out a really unrelated cluster by comparing the anonymous ACL tokens. The
-/// new primary has replicated ours, whereas an unrelated cluster would have created its own.
+/// do not keep. So this function compares the anonymous ACL tokens instead. The new primary has
+/// replicated ours, whereas an unrelated cluster would have created its own.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     let is_foreign = copies
@@ -142,9 +143,9 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     // Datacenters recognize each other by their histories of writes. The new primary looks like an
     // unrelated cluster if its history has no write in common with ours (`is_foreign`).
     //
-    // That can be blamed on an older version of Tribune, which kept no history, only if we have
-    // never replicated this data with a version that keeps one. `has_learned` is false in that
-    // case.
+    // We are looking for the harmless case in which our history is missing only because an older
+    // version of Tribune kept none. If we have ever recorded a history while replicating this data
+    // (`has_learned`), this is not that case.
     let looks_unrelated = is_foreign && !copies.has_learned(scope);
     let has_same_anonymous_token = || {
         let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
@@ -177,10 +178,9 @@ pub(crate) fn abbreviated_list(names: impl Iterator<Item = impl Display>) -> Str
 /// The result also has a total count, because the list is limited in length and omits rows that the
 /// caller may not read.
 ///
-/// If this datacenter has revoked a global token, the token differs until the primary deletes it
-/// too. Such tokens need no action from the operator. They come last in the list, and the total
-/// includes only those that are listed. To learn how many rows need action, a client subtracts the
-/// number of listed revoked tokens from the total.
+/// The list ends with the global tokens that were revoked here, but that the primary has yet to
+/// delete. They are shown only for information, and need no action from the operator. Unlike other
+/// rows, they count towards the total only if they are listed.
 pub fn list(
     view: &View,
     permissions: &Permissions,
@@ -190,10 +190,13 @@ pub fn list(
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
             let stored = view.copied_row(id).map(|stored| stored.row);
-            // Each conflict is about two versions of a row. `stored` is the version that is in
-            // effect in this datacenter, and `saved` is the version kept in the conflict record.
-            // Normally, `saved` is the row of the datacenter that we replicate from. If the kind is
-            // `Replaced`, replication has overwritten our row, and `saved` is our old row.
+            // A conflict is about two versions of a row. `stored` is the version that is in effect
+            // in this datacenter, and `saved` is the losing version, which the conflict record
+            // keeps.
+            //
+            // Usually our version has stayed in effect, and `saved` is the other datacenter's. With
+            // `ConflictKind::Replaced`, replication has overwritten our row, and `saved` is our old
+            // version.
             let saved = conflict.other.as_ref().map(|saved| &saved.row);
             let (state, copy_row, source_row) = match conflict.kind {
                 ConflictKind::OnlyHere => ("only in the copy", stored.as_ref(), None),
@@ -219,12 +222,11 @@ pub fn list(
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
             // The token `id` was revoked in this datacenter, and the primary has yet to delete it.
-            // That needs no action from the operator, so the CLI subtracts the tokens of this kind
-            // in `differences.rows` from the total count of differences.
+            // List it for the operator's information, although it needs no action.
             //
-            // `add` always increases the total, but leaves the token out of `rows` if the list is
-            // full or the caller may not read the token. The CLI would then count the token as
-            // needing action, so skip `add` in those cases.
+            // To count the rows that do need action, the CLI subtracts the listed revoked tokens
+            // from the total. `add` increases the total even if it cannot list a row, which would
+            // make that count too high. So call `add` only if the token can be listed.
             if is_wanted(id) && can_list(&differences, permissions, id) {
                 let sides = Sides {
                     id,

@@ -47,7 +47,8 @@ pub enum CopyError {
     HiddenSecrets,
     #[error("the source datacenter refuses acl.tokens.replication: {0}")]
     Denied(String),
-    /// A read from the other datacenter has failed, or a write in this datacenter has.
+    /// A request has failed: either a read from the datacenter that we replicate from, or a write
+    /// of the replicated rows in this datacenter.
     #[error("{0}")]
     Request(String),
     #[error(
@@ -171,10 +172,13 @@ enum RevocationTurn {
 }
 
 impl RevocationTurn {
-    /// Returns what to do next while this datacenter waits for the primary to delete revoked
-    /// tokens. It repeats three phases: send the deletions to the primary (`Send`), fetch the
-    /// primary's changes (`Read`), and wait (`Pause`). `input` is the result of the phase that has
-    /// just ended.
+    /// Returns the next phase of ACL replication while token revocations are pending. `input` is
+    /// the result of the phase that has just ended.
+    ///
+    /// A secondary datacenter can revoke a global token, for example by deleting the auth method
+    /// that issued it. Other datacenters accept the token until the primary deletes it too. So the
+    /// secondary repeats three phases: ask the primary to delete the token (`Send`), fetch the
+    /// primary's changes (`Read`), and wait (`Pause`).
     fn after(input: &FollowInput) -> RevocationTurn {
         match input {
             FollowInput::RevocationsSent => RevocationTurn::Read,
@@ -198,7 +202,9 @@ pub struct Follower {
     /// The position in the source datacenter's log that replication must reach to count as up to
     /// date.
     target_position: Option<EpochIndex>,
-    /// Set while this server waits for its Raft leader to store replicated changes.
+    /// Normally, only the Raft leader stores the changes that are replicated from another
+    /// datacenter. When a Raft follower sees that changes are pending, it sets this field to time
+    /// the leader, and so notices if the leader is stuck.
     leader_wait: Option<LeaderWait>,
     /// The progress of replication while either datacenter still runs an older version of Tribune.
     /// Each round then fetches all rows and compares them with the local ones. This is `None`
@@ -212,14 +218,18 @@ pub struct Follower {
 #[derive(Clone, Copy, Debug)]
 struct LeaderWait {
     since: Duration,
-    /// The index of the last change to our replicated rows when this server began to wait for its
-    /// Raft leader to store more. If this index is still the same after `LEADER_WAIT_MAX`, the
-    /// leader is considered stuck. If it changes, the wait starts over.
+    /// The index at which the replicated rows had last changed when the wait began. If the rows
+    /// change again, the Raft leader is making progress, and the wait starts over. If they do not
+    /// change within `LEADER_WAIT_MAX`, this server considers the leader stuck, and tries to
+    /// replicate the pending changes itself.
     revision: Index,
 }
 
-/// The progress of one round of replication during a rolling upgrade. Older versions of Tribune
-/// record no write history, so each round reads and compares all rows.
+/// The state of replication while a server in either datacenter runs an older version of Tribune.
+///
+/// Older versions keep no history of writes, so we cannot ask for just the changes. Instead,
+/// replication proceeds in rounds, each of which fetches all rows, compares them with ours, and
+/// stores the differences.
 #[derive(Debug)]
 enum EarlierRound {
     /// The local rows matched those last read from the source datacenter, and have not changed
@@ -243,8 +253,9 @@ struct StepInputs {
     /// The index of the last change to the replicated rows in this datacenter.
     revision: Index,
     is_leader: bool,
-    /// True once this cluster keeps a history of the writes that it has made and replicated. It
-    /// starts to do so when all its servers run a version of Tribune that supports the history.
+    /// True once this cluster records which writes it has seen, whether they were made here or in
+    /// another datacenter. Replication uses that history to detect conflicts. The recording starts
+    /// when all servers run a version of Tribune that supports it.
     tracks_writes: bool,
     /// The replication token.
     token: Caller,
@@ -286,11 +297,12 @@ impl Follower {
         self.status.behind_since.is_none()
     }
 
-    /// Returns true if the action that `step` last returned is based on outdated facts, for example
-    /// because this server has become the leader.
+    /// `step` chooses each replication action from facts such as the replication token, and whether
+    /// this server is the Raft leader. This function returns true if one of those facts has changed
+    /// since, so that `step` might choose differently.
     ///
-    /// If the action is a `FollowStep::Pause`, the caller must then end it early. Other actions
-    /// must be cancelled only if `is_interruptible` returns true.
+    /// The caller must then end a `FollowStep::Pause` early, and call `step` again. It must cancel
+    /// any other action, such as a query, only if `is_interruptible` also returns true.
     pub fn is_outdated(&self, context: ServerContext<'_>) -> bool {
         self.last_inputs.as_ref() != Some(&self.step_inputs(context))
     }
@@ -375,8 +387,8 @@ impl Follower {
 
         // Choose how much to fetch from the other datacenter. Replicating is the Raft leader's job,
         // so a Raft follower asks only for that datacenter's log position, which is enough to
-        // report the status. If the leader seems stuck (`is_leader_idle`), the follower fetches
-        // rows as the leader would.
+        // report the status. If the leader seems stuck (`is_leader_idle`), the follower fetches the
+        // rows and submits them as writes itself.
         //
         // The leader fetches the changes since `cursor`, the position up to which we have
         // replicated. It fetches all rows if there is no such position, or if the other datacenter
@@ -462,14 +474,14 @@ impl Follower {
         self.status.behind_since.get_or_insert(context.now);
         let position = answer.head.position;
         if answer.is_only_position {
-            // The other datacenter has new changes, but this server is a Raft follower and leaves
-            // fetching them to the leader. Save the other datacenter's current log position in
-            // `target_position`. This server reports replication as up to date once the leader has
-            // reached that position.
+            // This server is a Raft follower, which polls the other datacenter's log position only
+            // to report whether replication is up to date. That datacenter has new changes, so save
+            // its position in `target_position`. Replication counts as up to date once our leader
+            // has stored everything up to there.
             //
-            // If a target is already set, keep it, unless an election or restore in the other
-            // datacenter has changed the `epoch`. If every response moved the target, the leader
-            // might never reach it under constant writes.
+            // Keep an existing target, because under constant writes the leader might never reach a
+            // target that keeps moving. Replace it only if the other datacenter has had an election
+            // or a restore (a new `epoch`), after which the old position may be gone from its log.
             let has_comparable_target = self
                 .target_position
                 .is_some_and(|target| target.epoch == position.epoch);
@@ -618,12 +630,12 @@ impl Follower {
         source_status: &FederationStatus,
         id: &RowId,
     ) -> bool {
-        // The primary datacenter rejects our replication token `id`. If it lists the token as
-        // recently deleted, the token was certainly revoked.
+        // The primary datacenter rejects our replication token `id`, and we must decide whether to
+        // delete the token here too. If the primary lists the token as recently deleted, it was
+        // certainly revoked, so return true.
         //
-        // Check this first. The test at the end of this function asks whether the primary remembers
-        // creating the token, which it may not after a restore. That test alone could make us keep
-        // a revoked token valid here.
+        // Check this first, because it is direct evidence. The tests below only infer a revocation
+        // from the primary's history of writes, and can miss one after a restore.
         if source_status.has_revoked(id) {
             return true;
         }
@@ -692,9 +704,10 @@ impl Follower {
 /// Returns the next replication action. Normally, that is to send `query`, which asks the other
 /// datacenter for its changes.
 ///
-/// If tokens were revoked here and the primary datacenter still has them, the Raft leader must also
-/// get those tokens deleted. It then cycles through three actions: ask the primary to delete the
-/// tokens, send `query`, and pause. `turn` says which action is due.
+/// A global token that was revoked in this datacenter keeps working elsewhere until the primary
+/// deletes it too. While there are such tokens, our Raft leader cycles through three actions: it
+/// asks the primary to delete them, sends `query`, and pauses to avoid a busy loop. `turn` says
+/// which action is due.
 fn interleave_revocations(
     context: ServerContext<'_>,
     query: CopyQuery,

@@ -23,8 +23,9 @@ use crate::ServerContext;
 /// When a secondary datacenter revokes global login tokens, it asks the primary to delete them too,
 /// so that they stop working everywhere. This is the maximum number of tokens in one such batch.
 const REVOCATIONS_MAX: usize = 256;
-/// How long a secondary datacenter waits for the primary to delete revoked tokens. The wait is
-/// short, because ACL replication pauses in the meantime.
+/// When a secondary datacenter has revoked global tokens, it asks the primary to delete them too.
+/// This is the timeout of that request. It is short, because the task that sends the request also
+/// replicates ACLs, and cannot do so while it waits.
 pub const REVOCATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// An auth method was deleted, but some of the tokens that it issued may still work. Each variant
@@ -53,10 +54,10 @@ pub enum RemainingTokens {
 /// tokens when an auth method is deleted.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
-    // After a secondary datacenter deletes an auth method, the method's global tokens keep working
-    // until the primary deletes them too. This only concerns a datacenter whose ACL objects are
-    // read-only replicas of the primary's. In any other datacenter, `guarded` returns `None`, and
-    // so does this function.
+    // Global tokens belong to the primary datacenter, so only a secondary can be left with tokens
+    // that outlive their auth method. `guarded` returns the state of our ACL replication from the
+    // primary. If it returns `None`, our tokens are not read-only replicas, and there is nothing to
+    // report.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)
@@ -100,13 +101,12 @@ pub(crate) fn revocations(context: ServerContext<'_>) -> Vec<Command> {
 /// Returns true if `token` was issued by a login, and this datacenter has since deleted the token
 /// or the auth method that issued it. No datacenter may accept the token then.
 pub(crate) fn was_revoked_here(copies: &CopyTables, token: &VersionedRow) -> bool {
-    // `method_was_deleted_here` checks whether we have deleted the auth method that issued the
-    // token. `is_revoked_login` checks whether we have deleted the token, for example in a logout.
     method_was_deleted_here(copies, token) || is_revoked_login(copies, token)
 }
 
-/// Returns true if `conflict`, a recorded difference from the primary datacenter, is about a login
-/// token that was revoked here and that the primary has yet to delete.
+/// Returns true if `conflict`, a recorded difference from the primary datacenter, is about a token
+/// that this datacenter has revoked, but that the primary still has. This datacenter keeps asking
+/// the primary to delete such a token, so that it stops working everywhere.
 pub(crate) fn awaits_primary(copies: &CopyTables, conflict: &Conflict) -> bool {
     conflict.kind == ConflictKind::OnlyThere
         && conflict
@@ -125,11 +125,12 @@ fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Co
 }
 
 /// Finds the auth methods that the primary datacenter reports as deleted in `answer`, and returns
-/// the tokens stored here that those methods issued. The caller deletes each of these tokens unless
-/// the primary still has it.
+/// the tokens stored here that those methods issued. Deleting a method revokes its tokens, but the
+/// primary cannot report the deletion of a token that only this datacenter has. The caller deletes
+/// such tokens.
 ///
-/// `seen` summarizes the writes that were replicated earlier, so that the deletion of an auth
-/// method is handled only once.
+/// `seen` says which of the primary's writes we have already replicated. It is used to skip
+/// deletions of auth methods that were handled before.
 pub(crate) fn tokens_of_methods_deleted_there(
     context: ServerContext<'_>,
     seen: &Lineage,
@@ -151,9 +152,10 @@ pub(crate) fn tokens_of_methods_deleted_there(
             continue;
         };
         let created = token.version.created;
-        // Check whether the token was created in the primary datacenter. `answer` came from the
-        // primary, so `is_own` is true for writes that originated there. If the token's origin is
-        // unknown, assume that the primary created the token.
+        // Each datacenter has its own auth methods, so a token that was created elsewhere came from
+        // a different method, even if the name matches. Select only tokens that the primary
+        // created. If a token's origin is unknown, select it too, which is safer than leaving a
+        // revoked token valid.
         let is_from_primary = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
         // This loop also visits policies, roles and ordinary tokens. They are never selected,
         // because `row.method()` names an auth method only for a token that was created by a login.

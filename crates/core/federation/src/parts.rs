@@ -14,9 +14,12 @@ use crate::context::command;
 
 /// The approximate size limit of one log entry. A single row that is larger gets its own entry.
 const PART_BYTES: usize = 256 << 10;
-/// The size limit for replicated changes that are applied atomically. It is twice the limit for one
-/// atomic write of many keys (`PUSH_BYTES_MAX`). That limit counts only values, while this one also
-/// counts keys and versions.
+/// Changes that are replicated from another datacenter take effect atomically, up to this size. A
+/// larger set of changes is applied in several steps.
+///
+/// The limit is twice that for one atomic write of many keys (`PUSH_BYTES_MAX`), so that such a
+/// write stays atomic when it is replicated. The factor is needed because `PUSH_BYTES_MAX` counts
+/// only values, while this limit also counts keys and versions.
 const GROUP_BYTES_MAX: usize = 2 * PUSH_BYTES_MAX;
 
 /// The sequence of Raft commands that stores one set of replicated changes. If one command fails,

@@ -35,8 +35,9 @@ pub(crate) struct CopyPlan {
     /// the source datacenter's. `Some` stores a record for the row, and `None` deletes the row's
     /// record. The records of rows that are not in this map stay as they are.
     pub conflicts: BTreeMap<RowId, Option<Conflict>>,
-    /// True if a new write from the other datacenter is not applied, because this datacenter keeps
-    /// its conflicting version of the row.
+    /// True if the response contains a new version of some row that we do not store, because we
+    /// keep our own conflicting version. A datacenter that is becoming the primary checks this, so
+    /// that it does not claim to have all of the other datacenter's writes.
     pub skips_writes: bool,
     /// The other datacenter's version vectors, which summarize the writes that it has. When `rows`
     /// are stored, these vectors are merged into ours, to record that we have those writes too.
@@ -133,12 +134,12 @@ impl CopyPlan {
     }
 
     /// Removes from `self.rows` the changes that would overwrite local edits which the other
-    /// datacenter never received. Deletions of tokens, policies and roles stay in the list, because
-    /// they may revoke access.
+    /// datacenter never received. Deletions of tokens, policies and roles are applied even over a
+    /// local edit, because they may revoke access.
     ///
-    /// This is for a datacenter that is about to become the primary. A secondary saves an
-    /// overwritten edit in a conflict record for the operator. A primary has no conflict records,
-    /// so the edit would be lost.
+    /// Call this when fetching the last changes before this datacenter becomes the primary.
+    /// Ordinary replication saves an overwritten edit in a conflict record for the operator. A
+    /// primary keeps no conflict records, so the edit would be lost.
     pub fn spare_own_rows(&mut self, context: ServerContext<'_>) {
         let merged_ids = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
@@ -208,9 +209,12 @@ impl CopyPlan {
                 RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
                 _ => false,
             };
-            // Our policy or role is renamed to free its name for a replicated row. The renamed row
-            // is stored with `RowChange::Merge`, although nothing is merged. That variant is for
-            // any row that this datacenter has computed itself, rather than received.
+            // Store the local row under a new name, which frees its old name for the replicated
+            // row. If a `Confirm` was about to give the local row a new version, remove the
+            // `Confirm` and use its version here.
+            //
+            // The row is stored with `RowChange::Merge`, which is the variant for any row that this
+            // datacenter has computed itself, rather than received.
             let last_confirmation = self.rows.extract_if(.., confirms_row).last();
             let version = match last_confirmation {
                 Some(RowChange::Confirm(_, version)) => version,
@@ -281,11 +285,13 @@ fn deleted_intentions<'a>(
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
         // The other datacenter reports that it has deleted the intention `id`. Its responses can
-        // repeat old deletions, so normally skip one that we have already received.
+        // repeat old deletions, so normally skip a deletion that we have already received.
         //
-        // But if our `service-intentions` entry was in conflict with the other datacenter's, we may
-        // have kept our entry without applying the deletion. When the other datacenter changes its
-        // entry, we compare the two entries anew, and must then take the deletion into account.
+        // There is an exception if both datacenters have edited the `service-intentions` entry that
+        // holds the intention. We may then have kept our version of the entry, including the
+        // intention, and recorded a conflict. When the other datacenter changes its version again,
+        // the two are compared anew. That comparison must know that the intention was deleted
+        // there.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
@@ -304,8 +310,9 @@ fn rows_by_id(answer: &SourceChanges) -> BTreeMap<RowId, &VersionedRow> {
         .collect_map()
 }
 
-/// Returns the sort key of a change. Token deletions come first, and each ACL row comes after the
-/// rows that it links to.
+/// Returns the sort key that decides in which order replicated changes are stored. ACL rows are
+/// written in the order of their `AclKind`, so that a policy is stored before the roles and tokens
+/// that refer to it.
 fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
     const TOKEN_DELETIONS: u8 = 0;
     const WRITES: u8 = 1;
@@ -332,14 +339,18 @@ fn source_relation(
     // A new datacenter that has never replicated accepts any cluster as its source. A former
     // primary may never have replicated ACL objects or configuration entries either, because it
     // wrote them itself. It must not count as new, or an unrelated cluster could overwrite its
-    // data. KV prefixes are exempt, because they do not belong to the primary.
-    let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
-    // A datacenter that replicates the data in `scope` for the first time shares no write history
-    // with its source yet, so it must accept the source without that proof.
+    // data.
     //
-    // `is_first` is true if the Raft state has no record of an earlier replication, and we are not
-    // a former primary. Older versions of Tribune did not write that record. So `was_copied` looks
-    // for what they stored instead to identify the source, such as its cluster id or its CA roots.
+    // KV replication has its own source for each prefix, whichever datacenter is the primary. So
+    // for KV entries, having been the primary makes no difference.
+    let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
+    // We normally trust a source datacenter only if it shares a history of writes with us. Before
+    // the first replication there is no shared history, so any source must be accepted then.
+    //
+    // `is_first` is true if the data in `scope` was neither replicated before, according to the
+    // Raft state, nor written here as the primary. Older versions of Tribune did not record their
+    // replications in the same way, but saved an identifier of the source, such as its cluster id.
+    // `was_copied` is true if we have such an identifier.
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(context.view, scope, source).is_empty();
     let has_never_copied = is_first && !was_copied;
@@ -349,9 +360,10 @@ fn source_relation(
     } else if head.is_restored() {
         SourceRelation::RestoredFromElsewhere(head.position.era())
     } else if is_first && rolling_upgrade::is_origin(context.view, scope, source, &head.origins) {
-        // Datacenters normally recognize each other by comparing their histories of replicated
-        // writes, and that comparison has failed. Yet our rows did come from the cluster that sent
-        // `answer`. They were replicated by an older version of Tribune, which kept no history.
+        // The cluster that sent `answer` shares no history of writes with us, so it looks
+        // unrelated. But its identity, such as its cluster id, matches the one that an older
+        // version of Tribune saved while replicating our rows. So it is our real source, and the
+        // history is missing only because older versions kept none.
         SourceRelation::Unrecorded
     } else if answer.is_complete && has_all_rows(context, scope, answer) {
         SourceRelation::Related
@@ -360,9 +372,12 @@ fn source_relation(
     }
 }
 
-/// Returns true if `answer` contains every local row in `scope` with the same content, apart from
-/// locked keys and expired tokens. Replicating from the datacenter that sent it then loses nothing,
-/// even if that is a new cluster.
+/// Returns true if `answer` contains every local row in `scope` with the same content. Replicating
+/// from the datacenter that sent `answer` then destroys none of our data, so it is safe even if we
+/// do not recognize that cluster.
+///
+/// Locked keys need not match, because replication leaves them alone. Expired tokens need not match
+/// either, because they are useless.
 fn has_all_rows(context: ServerContext<'_>, scope: &CopyScope, answer: &SourceChanges) -> bool {
     let source_rows = rows_by_id(answer);
     context.view.copied_rows(scope).all(|local| {
@@ -482,14 +497,15 @@ impl Planner<'_> {
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
 
-        // The first branch skips rows that must not be replicated, and the second treats an expired
-        // token as absent from the source datacenter. `decide` then compares our row with the
-        // source's.
+        // Compare our row with the source datacenter's by calling `decide`, after handling three
+        // special cases:
         //
-        // The source redacts a token's secret if our replication token lacks `acl:write`. With
-        // token replication on, that is always an error, because we could not store new tokens.
-        // With it off, we only update tokens that we already have, so we fill in the secret from
-        // our own copy.
+        // - Some rows are not replicated at all, such as locked keys.
+        // - An expired token counts as absent from the source.
+        // - The source redacts a token's secret if our replication token lacks `acl:write`. With
+        //   token replication on, that is an error, because we could not store new tokens. With it
+        //   off, we only keep up to date the tokens that clients have used here, so we fill in the
+        //   secret from our own copy.
         if is_unused_token || is_local_token || is_locked(&source_row.row) {
             self.clear_conflict(id);
         } else if has_expired_here {
@@ -514,11 +530,12 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns true if `id` is a login token that this datacenter has revoked, and whose deletion
-    /// the primary datacenter has not confirmed yet.
+    /// Returns true if `id` is a token from an auth method that this datacenter has revoked, and
+    /// whose deletion the primary datacenter has not confirmed yet.
     ///
-    /// Only a recorded deletion (`Deleted`) counts as confirmation. If the primary merely lacks the
-    /// token (`Absent`), another secondary may still have it, and has no deletion to replicate.
+    /// It is not enough that the primary lacks the token (`Absent`). The primary must have recorded
+    /// a deletion (`Deleted`), because other secondaries may still have the token, and drop it only
+    /// when they replicate that deletion.
     fn awaits_revocation(&self, id: &RowId, source: SourceState<'_>) -> bool {
         let copies = self.context.view.copies();
         match source {
@@ -545,13 +562,14 @@ impl Planner<'_> {
             .conflict(id)
             .filter(|conflict| conflict.kind != ConflictKind::Replaced);
 
-        // Decide whether the source datacenter's row replaces ours (`copy`). `Verdict::Follow`
-        // means that we accept the source's state of the row.
+        // Decide whether to take over the source datacenter's state of the row (`Verdict::Follow`),
+        // or to keep our row (`copy`).
         //
-        // The first three arms leave our row's content as it is. The fourth handles rows that may
-        // always be replaced, such as an anonymous token that grants nothing. In all other cases,
-        // `verdict` checks whether our row has an edit that the source never received, which
-        // replacing the row would lose.
+        // The match first handles the cases with nothing to overwrite: neither side has the row,
+        // both have the same content, or our key is locked. Next come rows that may always be
+        // replaced, such as an anonymous token that grants nothing. For all other rows, `verdict`
+        // checks whether ours has an edit that the source never received, which replacing the row
+        // would lose.
         let verdict = match (copy, source_row) {
             (None, None) => Verdict::Follow,
             (Some(copy), Some(source_row)) if copy.row.has_content_of(&source_row.row) => {
@@ -641,9 +659,10 @@ impl Planner<'_> {
 
         let Some(copy) = copy else {
             // The primary datacenter has this row, but we do not. If the row was deleted here,
-            // replication normally does not bring it back. Our own replication token is an
-            // exception. We fetched this very response with that token, so the primary still
-            // regards it as valid.
+            // replication normally does not bring it back, because that could undo a revocation.
+            //
+            // The token with which we replicate is an exception. This datacenter is still using it,
+            // and has fetched this very response with it, so storing it again is safe.
             let Some(CopiedRow::Acl(row)) = source_row.map(|source_row| &source_row.row) else {
                 return false;
             };
@@ -737,10 +756,11 @@ impl Planner<'_> {
     /// Returns the version to store with a local row when we keep that row and reject the other
     /// datacenter's.
     ///
-    /// The rejected write is still added to our version vector, as if we had applied it. Other
-    /// datacenters would conclude that our row builds on that write, and would overwrite their rows
-    /// with ours although no operator has resolved the conflict. To prevent this, our version gets
-    /// a new random number in its `branch` field, which tells them that the rows have diverged.
+    /// Our version vector lists every write that we have received, even one that we reject. From
+    /// the vector alone, other datacenters would conclude that our row is a later edit of the
+    /// rejected write, and would overwrite their rows with ours. To prevent this, our version gets
+    /// a new random number in its `branch` field. A datacenter whose row has a different number
+    /// treats the two rows as conflicting.
     fn branch_off(&self, kept: &VersionedRow, source_row: Option<&VersionedRow>) -> RowVersion {
         let branch = kept.version.branch;
         let Comparison {
@@ -750,25 +770,20 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // A datacenter that rejects a replicated write gives its own row a new random `branch`
-            // number, to show that the rows have diverged. Here, both rows have the same number,
-            // and we are keeping ours.
-            //
-            // If we receive `source_row` for the first time, we are rejecting that write now, so
-            // our row needs a new number. If we have received it before, we are rejecting nothing
-            // new, and the number stays.
+            // We are keeping our row and rejecting `source_row`. Other datacenters recognize such a
+            // conflict by the rows' different `branch` numbers, but here the numbers are equal. So
+            // give our row a new number if `source_row` is a write that we have not received
+            // before.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // When we keep our row despite a conflicting write from another datacenter, we give our
-            // row a new random `branch` number. Other datacenters then do not assume that our row
-            // includes that write. The number 0 means that the row has never been marked in this
-            // way.
+            // When we keep our row despite a conflicting write from another datacenter, we mark our
+            // row with a new random `branch` number. Without the mark, other datacenters would see
+            // only that we have received that write, and would take our row for a later edit of it.
             //
-            // In this arm, the other datacenter's row is missing or has a different number, so we
-            // cannot tell whether we are rejecting a new write. To be safe, mark our row if it is
-            // still unmarked. Also mark it anew if the other datacenter knows of writes that we do
-            // not, because one of them could be a change to this row.
+            // Here, the other datacenter's row is missing, or is on another branch. Mark our row if
+            // it has no mark yet (`branch` is 0). Also mark it anew if the other datacenter knows
+            // of writes that we do not, because one of them could be a change to this row.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
@@ -777,10 +792,11 @@ impl Planner<'_> {
             }
         };
         let branch = if needs_new_branch {
-            // Other datacenters compare `branch` numbers to detect that our row has diverged from
-            // theirs, so that they do not overwrite their rows with ours. The number is random, so
-            // that no two datacenters pick the same one. Avoid 0, which means that the row has
-            // never diverged.
+            // We have kept our row despite a conflicting write from another datacenter, and mark
+            // that with a new `branch` number. A datacenter whose row has a different number then
+            // sees a conflict, instead of taking our row for a later edit of its own. The number is
+            // random, so that two datacenters do not pick the same one. Avoid 0, which stands for
+            // an unmarked row.
             self.context.random.max(1)
         } else {
             branch

@@ -71,10 +71,10 @@ pub fn check(
         report
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
-        // `error` says why we cannot replicate from the current primary. If the cause is our
-        // replication token, the operator needs a second warning. After the promotion, the old
-        // primary will replicate from us. Unless it has a replication token of its own, it will
-        // borrow ours, which does not work.
+        // We have just reported that we cannot replicate from the current primary. If the cause is
+        // our replication token, report a further problem. After the promotion, the old primary
+        // will replicate from us. If it has no replication token configured, it falls back on ours,
+        // and ours is faulty.
         if error.is_about_token() && context.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \
@@ -237,11 +237,13 @@ pub fn query(context: ServerContext<'_>, scope: &CopyScope, peer: &str) -> CopyQ
     }
 }
 
-/// Adds to `report` the changes that the datacenter `peer` has and this datacenter lacks. `answer`
-/// is the list of changes that `peer` sent.
+/// Checks what this datacenter would lose by becoming the primary. Adds to `report` the changes
+/// that the datacenter `peer` has and this datacenter lacks. `answer` is the list of changes that
+/// `peer` sent.
 ///
 /// # Errors
-/// Fails if `answer` hides the secrets of tokens.
+/// Fails if `peer` has redacted the secrets of tokens that we must replicate. It does so if our
+/// replication token lacks `acl:write`.
 pub fn compare(
     context: ServerContext<'_>,
     permissions: &Permissions,
@@ -318,23 +320,26 @@ pub fn catch_up(
         return Ok(Vec::new());
     }
     // We are about to become the primary, and are fetching the latest changes from the datacenter
-    // `peer` first. Do not let those changes overwrite edits that were made in this datacenter. A
-    // secondary can save an overwritten edit for the operator to review, but a primary cannot, so
-    // the edit would be lost. The operator still learns of the difference, because `peer` reports
-    // it once it replicates from us.
+    // `peer` first. Do not let those changes overwrite edits that were made in this datacenter.
+    //
+    // Normally, an overwritten edit is saved in a conflict record. But those records belong to
+    // ongoing replication, which ends when we become the primary, so the edit would be lost. The
+    // operator still learns of the difference, because `peer` reports it once it replicates from
+    // us.
     plan.spare_own_rows(context);
     // `learned` is merged into our version vector, to record that we have all the writes of `peer`.
-    // If we have skipped one of those writes to keep a local edit, record nothing. Otherwise, when
-    // `peer` later replicates from us, it would think that our row supersedes its write, and would
-    // silently discard that write.
+    // If we have skipped one of those writes to keep a local edit, record nothing. The two edits
+    // conflict, and an operator should choose between them. If we claimed to have the skipped
+    // write, `peer` would take our row for a later edit, and would silently discard its own.
     let learned = if plan.skips_writes {
         Some(Lineage::default())
     } else {
         plan.learned
     };
     let progress = CopyProgress {
-        // `cursor` is meant for a position in the log of the datacenter that we normally replicate
-        // from. `peer` may be a different datacenter, so do not record a position from its log.
+        // Before becoming the primary, we fetch the last changes from other datacenters, and `peer`
+        // is one of them. `cursor` records how far we have replicated the old primary's log. `peer`
+        // may be a secondary with a log of its own, so store no position.
         cursor: None,
         learned,
         upstream: Vec::new(),
@@ -344,19 +349,22 @@ pub fn catch_up(
     Ok(parts.commands)
 }
 
-/// Returns true if our replication of another datacenter's log, which is at the position `cursor`,
-/// has reached the position `target`. `query` is the request with which we asked for `target`. It
-/// is passed because it records where `cursor` was at that time.
+/// Returns true if our replication of another datacenter's log has reached the position `target`.
+/// `cursor` is how far it has got.
+///
+/// `query` is the request with which we asked for `target`, and holds the cursor at that time. It
+/// shows whether replication has advanced since. If it has not, `cursor` may refer to log entries
+/// that the other datacenter has lost.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
     // `cursor` is how far we have replicated another datacenter's log, and `target` is the position
     // that we want to reach. Comparing their indexes is wrong if that datacenter has lost the end
-    // of its log and reused the indexes. This cannot have happened if both positions have the same
+    // of its log and reused the indexes. That cannot have happened if both positions have the same
     // `epoch`, which changes with each election or restore.
     //
-    // If only the `era` is the same, there was an election but no restore. The datacenter may still
-    // have lost writes, if its servers were started from old disk images. So in that case, compare
-    // the indexes only if `cursor` has moved since we asked for `target`. A cursor that has just
-    // moved comes from the datacenter's present log.
+    // The `era` changes only with a restore or a recovery. Within one era, a datacenter can still
+    // lose entries, if its servers are started from old disk images. So if only the eras match, we
+    // also require that `cursor` has moved since we asked for `target`. That proves that `cursor`
+    // refers to the log as it is now.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
     is_comparable && cursor.index >= target.index
@@ -376,8 +384,7 @@ pub fn claim(context: ServerContext<'_>, peers: &[Peer]) -> Option<Claim> {
 
 /// Returns the command that records `claim`, the announcement that a datacenter was promoted to
 /// primary. Returns `None` if we already know this or a later promotion. Also returns `None` if the
-/// promotion does not affect us, because it replaced some other primary than ours (see
-/// `supersedes`).
+/// announcement is from an unrelated federation, whose servers merely share our WAN gossip pool.
 ///
 /// If this datacenter is the one being promoted, the command does not make it the primary yet. It
 /// must first fetch the last changes from the other datacenters.
@@ -399,11 +406,12 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     ownership.was_primary |= context.is_primary();
-    // This is the first promotion that we hear of, and our `primary_datacenter` setting already
-    // names the promoted datacenter. So the setting is up to date, however many promotions came
-    // before. Record that in `configured_in`, the number of promotions that the setting takes into
-    // account. If that number were too low, we could mistake a later edit of the setting for an
-    // outdated one, and ignore it.
+    // `configured_in` is the number of promotions that had happened when `primary_datacenter` last
+    // changed. If it is far behind when the operator next edits the setting, the servers may
+    // suspect that the edit predates the latest promotion, and ignore it.
+    //
+    // This is the first promotion that we hear of, and our setting already names the promoted
+    // datacenter. So the setting is up to date, and `configured_in` must say so.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

@@ -29,9 +29,10 @@ const SURVEY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// How long a datacenter that is becoming the primary tries to fetch the others' last changes.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long to wait for the old primary to answer when a changed `primary_datacenter` setting makes
-/// this datacenter the primary. The server has just restarted with that setting, and needs time to
-/// find the other datacenters.
+/// When an edit of `primary_datacenter` makes this datacenter the primary, it first tries to fetch
+/// the old primary's last changes. If the old primary does not respond within this time, the
+/// takeover continues without it. The wait is needed because a server that has just restarted takes
+/// a moment to find the other datacenters.
 const REJOIN_TIME: Duration = Duration::from_secs(3);
 
 /// The next action that the server must perform to keep its record of the primary datacenter up to
@@ -102,10 +103,9 @@ impl OwnershipReconciler {
 
         let is_new_takeover = is_taking_over && self.takeover_wait_since.is_none();
         let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
-        // While this datacenter is taking over as the primary, our servers delay client writes that
-        // only a primary can handle (see `is_moving`). The takeover advances each time that we poll
-        // the other datacenters for their status. So poll without backing off, to keep the delay
-        // short.
+        // While this datacenter is becoming the primary, our servers delay the client writes that
+        // only a primary can handle. The next step of the takeover is chosen only after a poll of
+        // the other datacenters. So poll without backing off, to keep the delay short.
         let can_take_over = is_taking_over && self.obstacle.is_none();
         let resets_backoff = !needs_survey || is_pool_new || can_take_over;
         if resets_backoff {
@@ -134,11 +134,13 @@ impl OwnershipReconciler {
         self.found_claim = claim.cloned();
 
         if let Some(claim) = claim {
-            // Another datacenter has been promoted to primary. Do not record that until our leader
-            // has stored our `primary_datacenter` setting in the Raft state, as part of
-            // `Ownership`. The setting probably still names the old primary. Of a setting and a
-            // promotion, the one that is stored later takes effect, so the opposite order would
-            // switch us back to the old primary.
+            // Another datacenter has been promoted to primary. If we are a secondary that has just
+            // been set up, do not record the promotion yet.
+            //
+            // Our leader must first store the initial `primary_datacenter` setting in the Raft
+            // state, and that setting probably still names the old primary. If it were stored after
+            // the promotion, it would look like a new edit by the operator, and would switch us
+            // back to the old primary.
             let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
             if !is_ready {
                 return ReconcileStep::Idle;
@@ -156,7 +158,9 @@ impl OwnershipReconciler {
     ///
     /// Before it becomes the primary, a datacenter fetches the latest changes from other
     /// datacenters (`ReconcileStep::CatchUp`). Call this after that step. Pass false for
-    /// `is_complete` if the changes of any datacenter could not be fetched or stored.
+    /// `is_complete` if the changes of any datacenter could not be fetched or stored. The promotion
+    /// then waits for another attempt. After `CATCH_UP_TIME_MAX`, it goes ahead without those
+    /// changes.
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
@@ -202,10 +206,10 @@ impl OwnershipReconciler {
         context: ServerContext<'_>,
         announced: Option<(u64, &str)>,
     ) -> bool {
-        // When a datacenter is promoted to primary, servers advertise that in WAN gossip
-        // (`announced`). Check whether the advertised promotion is newer than the last one in our
-        // Raft state (`claim`). If our Raft state has none, any promotion is newer, because `None`
-        // is less than `Some`.
+        // Servers advertise the latest promotion of a primary datacenter in WAN gossip
+        // (`announced`). If that promotion is newer than the last one in our Raft state
+        // (`context.claim()`), we have missed it, and must ask the other datacenters about it. If
+        // our Raft state has no promotion, any advertised one counts as newer.
         let is_announcement_newer = announced > context.claim().map(rank);
         if self.has_unrecorded_claim(context) || is_announcement_newer {
             return true;
@@ -214,7 +218,8 @@ impl OwnershipReconciler {
     }
 
     /// Checks whether this datacenter can become the primary now, and if so, chooses the
-    /// datacenters whose last changes it must fetch first.
+    /// datacenters from which it must first fetch changes. The old primary may have writes that we
+    /// have not replicated yet, and other secondaries may be further ahead than we are.
     fn continue_takeover(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
         // Before becoming the primary, we try for a limited time to fetch the other datacenters'
@@ -225,9 +230,9 @@ impl OwnershipReconciler {
             self.takeover_wait_since = Some(context.now);
         }
 
-        // Before becoming the primary, we should fetch the old primary's latest writes. If it has
-        // not answered our status request, wait a while for it. It may have stepped down only a
-        // moment ago.
+        // Before becoming the primary, we should fetch the old primary's latest writes, so that
+        // they are not lost. If it has not answered our status request, wait a while, in case it is
+        // only briefly unreachable.
         let is_promoted = is_promoted(context);
         let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
         // Choose how long to wait for the old primary to answer before this datacenter becomes the
@@ -250,9 +255,11 @@ impl OwnershipReconciler {
             .map(|(name, _)| name.to_owned())
             .collect();
         // Before becoming the primary, also fetch the latest changes from the other secondaries,
-        // which may have writes that we lack. Skip that if `operator promote` was used and the old
-        // primary is reachable. The secondaries got their data from the old primary, so fetching
-        // from it is enough.
+        // which may have writes that we lack.
+        //
+        // That is unnecessary in an orderly handover, in which `operator promote` has made the old
+        // primary step down, and we can still fetch all its writes. There is no such handover if
+        // the operator has only edited `primary_datacenter`, or if the old primary is unreachable.
         if !is_promoted || is_primary_silent {
             for (name, status) in related_peers(context, peers) {
                 if name != context.primary() && status.is_in_step {
@@ -336,8 +343,7 @@ fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
 ///
 /// An edited setting does not take effect at once. Each server first records its own value with
 /// this command. When a majority of the servers have recorded the same value, the leader applies
-/// that value. `operator promote` can override the setting, so use `context.primary()` to get the
-/// actual primary.
+/// that value.
 fn report_setting(context: ServerContext<'_>) -> Option<Command> {
     let in_effect = context.ownership().configured;
     let primary = &context.settings.primary;
@@ -401,21 +407,22 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 /// Handles a change of the `primary_datacenter` setting to `configured`. Returns the new record of
 /// which datacenter we regard as the primary.
 ///
-/// Normally, `configured` becomes the primary. The exception is a setting that was probably written
-/// before the latest promotion, and has only now been loaded. We assume that if it names a former
-/// primary, and there have been several promotions since the setting last changed. The current
-/// primary then stays.
+/// Normally, `configured` becomes the primary. But an edit can sit in a file for a long time before
+/// the servers load it. Suppose that A was promoted, the operator edited the setting to match, and
+/// then B was promoted. Obeying the edit now would undo B's promotion. So the current primary stays
+/// if `configured` names a former primary, and at least two promotions have happened since the
+/// previous change of the setting.
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
         // The servers have loaded a new `primary_datacenter` setting, which may name a former
-        // primary. Either the operator wants to switch back to it, or the setting is outdated. To
-        // tell which, count the promotions since the setting last changed (`claim.term` minus
-        // `configured_in`).
+        // primary. Either the operator wants to switch back to that datacenter, or the setting is
+        // outdated. To tell which, count the promotions since the previous change of the setting.
         //
-        // With only one promotion, the edit cannot have been meant to catch up with an earlier one,
-        // so obey it. With several, the operator may have edited the file after the first, and the
-        // servers may have loaded it only after the second. In that case, keep the current primary.
+        // After a single promotion, naming a former primary can only mean switching back, so obey
+        // the setting. After several, the operator may have edited the file to match the first
+        // promotion, and the servers may have loaded it only after the second. In that case, keep
+        // the current primary.
         let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
         has_several_promotions && claim.former.contains(configured)
     });
@@ -431,12 +438,12 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
     ownership
 }
 
-/// A former primary datacenter may still be managing global ACL tokens on its own, although they
-/// belong to the current primary. If this datacenter is in that situation, returns the command that
-/// turns on ACL replication from the current primary.
+/// Returns the command that turns on ACL replication, if this datacenter is a former primary that
+/// still manages global ACL tokens on its own. Those tokens belong to the current primary, so this
+/// datacenter must replicate them from there.
 ///
-/// `peers` holds the status of each other datacenter. We use it to find out whether we were the
-/// primary before, which is so if the current primary has ACL writes that were made here.
+/// `peers` holds the status of each other datacenter. If the current primary has ACL writes that
+/// were made here, it has replicated from us, which shows that we were the primary before.
 fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
     let (_, primary) = answered(peers).find(|(name, _)| *name == context.primary())?;
     let ownership = context.view.copies().ownership()?;
@@ -446,10 +453,13 @@ fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<
 
     let written_here = context.view.copies().written(&CopyScope::Access);
     let seen_by_primary = primary.lineage.within(&CopyScope::Access);
-    // This datacenter manages its ACL tokens on its own. If it is a former primary, it must start
-    // replicating them from the current primary instead. We recognize a former primary by the fact
-    // that the current primary has replicated some of our ACL writes. If it has none of them, we
-    // are an ordinary secondary, so do not start ACL replication.
+    // This datacenter does not replicate ACL tokens, and there are two possible reasons. If it is a
+    // secondary that was never configured to replicate them, it should keep its own tokens, so do
+    // nothing. If it is a former primary, the current primary has taken over its tokens, and it
+    // must replicate them from there.
+    //
+    // We recognize a former primary by the fact that the current primary has some of our ACL
+    // writes.
     if !seen_by_primary.is_related_to(&written_here) {
         return None;
     }

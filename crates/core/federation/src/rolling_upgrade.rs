@@ -41,12 +41,14 @@ pub struct EarlierRows {
     pub index: Index,
 }
 
-/// Returns true if a remote cluster is the one from which we have replicated our rows. `scope` says
-/// which rows are meant: ACLs, configuration entries or a KV prefix.
+/// Returns true if a remote cluster is the one from which an older version of Tribune replicated
+/// our rows. The datacenter's name does not prove that, because the datacenter may have been
+/// rebuilt as a new cluster. `scope` says which rows are meant: ACLs, configuration entries or a KV
+/// prefix.
 ///
 /// `reported` holds the values by which the remote cluster identifies itself, such as its cluster
-/// id or the ids of its CA roots. They are compared with the values that we stored when we
-/// replicated with the protocol of older versions of Tribune. One match is enough.
+/// id or the ids of its CA roots. One of them must match a value that was saved along with our
+/// rows.
 pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, reported: &[String]) -> bool {
     origins(view, scope, source)
         .iter()
@@ -104,10 +106,13 @@ pub fn plan(
 ) -> Result<Vec<Command>, CopyError> {
     let changes = differing_rows(context, scope, answer)?;
     let is_same_cluster = is_origin(context.view, scope, source, &answer.origins);
-    // We must not let an unrelated cluster overwrite our rows. `is_same_cluster` is false if the
-    // datacenter `source` does not have the identity that we have stored for it, such as its
-    // cluster id. But a snapshot restore can change a cluster's id. So if `source` was restored,
-    // and we have replicated from it before, assume that it is still the same cluster.
+    // An unrelated cluster should not overwrite our rows. `is_same_cluster` is false if the
+    // datacenter `source` does not have the cluster id that we have stored for it.
+    //
+    // But a snapshot restore can change a cluster's id, so the id proves nothing after a restore.
+    // If `source` was restored, and we have replicated from it before, we assume that it is still
+    // the same cluster. This accepts a small risk, so that replication does not stop after a
+    // legitimate restore.
     let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
     if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes
@@ -236,10 +241,12 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
 }
 
 /// Returns true if `change` would destroy data that is stored in this datacenter. Replication
-/// refuses such a change if it comes from an unfamiliar cluster.
+/// refuses such a change if it comes from a cluster other than the one that our rows were
+/// replicated from.
 ///
-/// Overwriting an ACL row is not treated as destructive. Two unrelated clusters normally share the
-/// ids of only their built-in ACL rows, and even the first replication has to overwrite those.
+/// Overwriting an ACL row does not count. A row is overwritten only if both clusters use the same
+/// id for it. Between unrelated clusters, that normally happens only for built-in rows, such as the
+/// anonymous token, which replication is meant to replace.
 fn loses_local_row(change: &Change) -> bool {
     match &change.old {
         Some(CopiedRow::Acl(_)) => change.new.is_none(),
@@ -250,10 +257,13 @@ fn loses_local_row(change: &Change) -> bool {
 /// The order in which changes to ACL rows are applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CopyOrder {
-    /// The anonymous token is written before all other replicated ACL rows. We use its creation
-    /// time to check that our rows came from the cluster that we are replicating from. If
-    /// replication were interrupted before it wrote this token, the next attempt would take the
-    /// primary for an unrelated cluster, and refuse to delete any row.
+    /// The anonymous token is written before all other replicated ACL rows. Its creation time
+    /// identifies the cluster that our rows came from: we recognize the primary because its
+    /// anonymous token has the same time as our copy.
+    ///
+    /// If replication were interrupted after storing other rows but before this token, the next
+    /// attempt would take the primary for an unrelated cluster. It would then refuse to replicate
+    /// deletions.
     AnonymousToken(AclKind),
     /// Any replicated ACL row other than the anonymous token. These rows are sorted by `AclKind`,
     /// so that a policy is stored before the roles and tokens that refer to it.
@@ -326,8 +336,9 @@ fn key_commands(context: ServerContext<'_>, prefix: &Key, changes: Vec<Change>) 
         .collect()
 }
 
-/// Turns each changed KV entry into a check-and-set operation (an `Edit`). Splits the operations
-/// into groups that each fit the limits of one bulk write.
+/// Converts `changes`, the differences between our KV entries and the source datacenter's, into
+/// writes for the local KV store. Splits those writes into groups that each fit the size limits of
+/// one push (an atomic write of many keys).
 fn split_into_pushes(changes: Vec<Change>) -> Vec<Vec<Edit>> {
     let mut pushes = Vec::<Vec<Edit>>::new();
     let mut push_bytes = 0;

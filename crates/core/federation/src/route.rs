@@ -89,8 +89,8 @@ pub fn route(
             }
             Route::Here
         }
-        // A secondary applies all ACL writes itself if it has ACLs disabled, or was never set up to
-        // replicate tokens from the primary.
+        // This secondary does not replicate ACL data from the primary, because it has ACLs disabled
+        // or was never set up to replicate tokens. So there is no reason to forward the write.
         _ if context.has_own_tokens() || !context.settings.has_acl => Route::Here,
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
         write if write.is_global(context.view.acl()) => Route::Primary,
@@ -115,8 +115,10 @@ pub fn may_send_on(from: &str, hops: usize, target: &str) -> bool {
 /// primary. Forwarding the retry to the new primary would apply the write twice. So this function
 /// looks for the stored outcome of an earlier attempt, which the caller returns instead.
 pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
-    // Ignore an earlier attempt that this datacenter refused because it was not the primary
-    // (`NotOwner`). That attempt changed nothing, so the write must still be sent to the primary.
+    // We are looking for the result of an earlier attempt at the same write, so that a client's
+    // retry is not applied twice. An attempt that was refused because this datacenter was not the
+    // primary (`NotOwner`) does not count. It changed nothing, so the retry must still be sent to
+    // the primary.
     view.result_of(origin)
         .filter(|outcome| !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_))))
 }
@@ -126,9 +128,10 @@ pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
 pub enum EntryRoute {
     Here,
     Primary,
-    /// The write deletes all or part of a configuration entry that the primary datacenter never
-    /// had. It is applied here. It is also sent to the primary if possible, so that other
-    /// secondaries with the same entry learn of the deletion.
+    /// The write deletes all or part of a configuration entry that the current primary datacenter
+    /// never had, such as one left over from a former primary. The write is applied here. It is
+    /// also sent to the primary if possible, so that other secondaries with the same entry learn of
+    /// the deletion.
     PrimaryAndHere,
     /// The write deletes all or part of a configuration entry that has an unresolved replication
     /// conflict: this secondary and the primary each have their own version. Replicating a deletion
@@ -172,9 +175,12 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
     let Ok(Some(planned)) = write::plan(entries, &Permissions::All, context.name(), write) else {
         return None;
     };
-    // `planned` lists the entries that `write` would store and delete. If `write` deletes one
-    // intention, the entry that held it is stored again, and is the only one in `planned.put`. If
-    // it deletes a whole entry, that entry's key is in `planned.delete`.
+    // Find out which configuration entry the deletion affects. `planned` lists the entries that
+    // `write` would store and delete.
+    //
+    // Deleting one intention stores a shortened version of the `service-intentions` entry that
+    // contained it, so that entry is in `planned.put`. Deleting a whole entry puts its key into
+    // `planned.delete`.
     let key = match planned.put.first() {
         Some(row) => row.key(),
         None => planned.delete.into_iter().next()?,
@@ -184,9 +190,10 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
 
 /// If `write` deletes a configuration entry or intention that the primary does not have, returns a
 /// command that records the deletion anyway. The primary may have lost the item in a restore, and
-/// secondaries that still have it must learn of the deletion.
-/// This runs in the primary. A deletion with `cas` is not recorded, because it applies only to one
-/// version of the entry.
+/// secondaries that still have it must learn of the deletion. This runs in the primary.
+///
+/// A deletion with `cas` is not recorded. The client meant to delete only one specific version of
+/// the entry, but the secondaries would delete the entry without checking that version.
 pub fn absent_deletion(write: &EntryWrite, planned: &EntryCommand) -> Option<Command> {
     if !planned.put.is_empty() || !planned.delete.is_empty() {
         return None;

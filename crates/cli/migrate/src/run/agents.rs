@@ -36,7 +36,8 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 /// A client for each agent whose HTTP API is reachable, by agent name.
 pub(super) type AgentApis = SortedMap<String, Client>;
 
-/// Consul's client agents that are alive in Tribune's pool.
+/// Returns the Consul client agents that Tribune's servers see as alive. During a migration,
+/// Consul's and Tribune's agents share one gossip pool, so the member list contains both kinds.
 pub(super) async fn living(tribune: &Tribune) -> Result<Vec<Member>, Failure> {
     let tribune_agents: BTreeSet<String> =
         tribune.report().await?.tribune_agents.into_iter().collect();
@@ -64,12 +65,14 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
             apis.insert(agent.name.clone(), api);
         }
     }
-    // An address from the operator replaces the guessed one.
+    // The loop above has only guessed where each agent's HTTP API listens. If the operator has
+    // given an agent's address with `-agent-addr` or `-http-addr`, use that address instead.
     for agent in agents {
         let api = if let Some(address) = given_addresses.get(agent.name.as_str()) {
             at_address(entry, address, certificate_name(agent))
         } else if entry_name.as_ref() == Some(&agent.name) {
-            // This is the agent at `-http-addr`, for which the operator's TLS server name is right.
+            // This is the agent at `-http-addr`. The operator's TLS settings are meant for this
+            // very agent, so pass `None` to keep the host name that they expect in its certificate.
             at_address(entry, consul::address(entry), None)
         } else {
             None
@@ -129,9 +132,9 @@ fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Opt
     config.address = address.to_owned();
     config.token = None;
     config.basic_auth = None;
-    // A TLS server name that the operator has configured is meant for Consul's servers. Here we
-    // connect to a client agent, whose certificate has a different name, so use that name instead.
-    // If the operator has configured no name, certificates are checked against the address.
+    // The operator may have configured a fixed host name to expect in TLS certificates. That name
+    // is meant for Consul's servers, and would not match a client agent's certificate. So replace
+    // it with `server_name`.
     if server_name.is_some() && config.tls_files.server_name.is_some() {
         config.tls_files.server_name = server_name;
     }

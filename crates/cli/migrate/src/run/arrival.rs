@@ -63,7 +63,8 @@ struct Evidence {
     /// reached Tribune's servers. These first values prove nothing, because they may come from
     /// Consul's snapshot.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
-    /// The agents whose coordinate differs from the one in `first_coordinates`.
+    /// The agents whose network coordinate has changed since this command first read the
+    /// coordinates from Tribune. A change proves that the agent has reached Tribune's servers.
     with_new_coordinate: BTreeSet<String>,
 }
 
@@ -135,8 +136,9 @@ pub(super) async fn verify(
     }
 }
 
-/// Returns how long to wait for the agents. A working agent shows up within the computed time, so
-/// `-timeout` can only shorten the wait.
+/// Returns how long to wait for `agent_count` Consul agents to reach Tribune's servers. The limit
+/// is computed to be long enough for working agents, so waiting longer would not help. `-timeout`
+/// can therefore shorten the wait, but not extend it.
 fn arrival_time_max(flags: &Parsed, agent_count: usize) -> Result<Duration, Failure> {
     let agent_count = u32::try_from(agent_count).unwrap_or(u32::MAX);
     let needed = ARRIVAL_TIME_BASE + ARRIVAL_TIME_PER_AGENT * agent_count;

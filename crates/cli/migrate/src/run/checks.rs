@@ -200,9 +200,9 @@ impl Checks<'_> {
         survey: &Survey,
     ) -> Result<Vec<Finding>, Failure> {
         let mut found = findings::of_data(&Usage::read(&archive)?, survey);
-        // Test the snapshot in two ways. A dry run on Tribune's servers compares the snapshot's
-        // tokens with theirs, but loads no data. A real restore into a temporary server then shows
-        // that the data loads.
+        // Test Consul's snapshot in two ways. A dry run of the restore on Tribune's servers reports
+        // problems such as records that would be left out, but loads no data. A real restore into a
+        // temporary server then shows that the data loads.
         found.extend(findings::of_restore(
             &self.tribune.try_restore(archive.clone()).await?,
         ));

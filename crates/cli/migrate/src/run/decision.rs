@@ -332,12 +332,12 @@ fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
     if has_running_follower {
         return true;
     }
-    // The migration has saved a snapshot of Consul's data, and we are checking whether Consul has
+    // This command has saved a snapshot of Consul's data, and is checking whether Consul has
     // accepted writes since. `facts.raft` is `None` if Consul's leader does not answer, perhaps
-    // because we have stopped it ourselves. That is no sign of new writes, so return false.
+    // because this command has already stopped it. That is no sign of new writes, so return false.
     //
-    // A wrong guess loses no data. Before Tribune takes over, `after_consul` separately requires
-    // that the snapshot was verified to contain every write.
+    // Returning false cannot lose writes. Before Tribune takes over, `after_consul` separately
+    // requires that the snapshot was verified to contain every write.
     let Some(raft) = &facts.raft else {
         return false;
     };

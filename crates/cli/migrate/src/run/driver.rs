@@ -185,8 +185,8 @@ impl<'a> Driver<'a> {
             Step::StopSpare(name) => self.stop(console, &[name]),
             Step::Announce(names) => {
                 // Have Tribune tell the agents by gossip that the Consul servers in `names` have
-                // stopped. The API for that is the request that sets Tribune's mode. Tribune is
-                // already in `Mode::Withdrawn`, so the mode does not change.
+                // stopped. `set` takes that list, but also requires a mode for the Tribune cluster.
+                // Pass the current mode, `Withdrawn`, in which Tribune refuses writes.
                 self.tribune.set(Mode::Withdrawn, names.clone()).await?;
                 sleep(GOSSIP_TIME).await;
                 self.announced.extend(names);
@@ -203,7 +203,8 @@ impl<'a> Driver<'a> {
                 self.stop(console, &names)
             }
             Step::Save(saved) => {
-                // Consul has lost its quorum by now, so only a stale read can succeed.
+                // An earlier step has stopped Consul's followers. Without a quorum, the remaining
+                // server can answer only stale reads.
                 let is_stale = true;
                 let archive = consul::snapshot(self.leader.client()?, is_stale).await?;
                 self.directory.write(SNAPSHOT, &archive)?;
@@ -221,9 +222,10 @@ impl<'a> Driver<'a> {
             }
             Step::Serve => {
                 self.set_stage(Stage::Switching)?;
-                // Tribune needs to be told which Consul servers are stopped. Include those that the
-                // operator has named with `-stopped`. They may have failed before the migration
-                // began, and would then be missing from `facts`.
+                // Tribune refuses to start serving while a Consul server seems to be running, so
+                // tell it which ones are stopped. Include those that the operator has named with
+                // `-stopped`. They may have failed before the migration began, and would then be
+                // missing from `facts`.
                 let stopped = [facts.with(Liveness::Stopped), self.switched_off.clone()].concat();
                 self.tribune.set(Mode::Serving, stopped).await.map(drop)
             }
@@ -241,9 +243,11 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Saves Consul's leader in the migration's progress file, once a consistent read has confirmed
-    /// the leader. The read waits until a new leader has committed its first entry. Until then, the
-    /// leader does not know which entries are committed.
+    /// Records in the migration's progress file which server is Consul's leader. The snapshot is
+    /// later taken from that server, and must contain every committed write.
+    ///
+    /// A newly elected leader does not know yet which entries are committed. So this function first
+    /// makes a consistent read, which the leader answers only once it knows.
     async fn record_leader(&mut self, lead: Lead) -> Result<(), Failure> {
         if let Err(error) = consul::confirm_leader(self.leader.client()?).await {
             self.last_error = Some(error.to_string());

@@ -13,9 +13,9 @@ pub(super) const SNAPSHOT: &str = "consul.snap";
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Journal {
-    /// Ties this saved progress to one migration. It is the index of the last change to Tribune's
-    /// mode (whether it accepts writes), as read at the start of the migration. If Tribune reports
-    /// a different index, the saved progress is from an earlier migration.
+    /// A migration begins by putting Tribune into a mode that refuses writes. This is the index at
+    /// which Tribune entered that mode. If Tribune later reports a different index, its mode has
+    /// changed since, and it may have accepted writes.
     pub mode_index: u64,
     pub stage: Stage,
     pub servers: Servers,

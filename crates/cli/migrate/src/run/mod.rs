@@ -125,8 +125,11 @@ pub(crate) fn last_stop_ms(directory: &Directory) -> Result<Option<u64>, Failure
         .and_then(|journal| journal.stopped_ms))
 }
 
-/// Clears the recorded time at which Consul's servers stopped. Call this if Consul's servers may
-/// have rejoined the gossip pool since then, which makes that time obsolete.
+/// Deletes the saved time at which Consul's servers stopped. Call this if those servers may have
+/// rejoined the gossip pool since that time.
+///
+/// `migrate back` must wait until the servers have been gone from the pool for a while, and counts
+/// from the saved time. An outdated time would make that wait too short.
 pub(crate) fn forget_last_stop(directory: &Directory) -> Result<(), Failure> {
     let Some(mut journal) = directory.load::<Journal>(JOURNAL)? else {
         return Ok(());
@@ -260,8 +263,9 @@ async fn undo(
     tribune: &Tribune,
     routes: &Routes,
 ) -> Result<(), Failure> {
-    // Going back to Consul may be possible even if Tribune is unreachable. So if this request
-    // fails, print the error and continue.
+    // Ask Tribune whether it has begun to accept writes, which would rule out restarting Consul's
+    // servers. The saved progress may be enough to decide that. So if Tribune does not answer,
+    // print the error and continue.
     let report = tribune.report().await;
     if let Err(failure) = &report
         && let Some(message) = &failure.text

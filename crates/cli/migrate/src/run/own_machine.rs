@@ -39,9 +39,11 @@ pub(super) async fn blocked_ports(
     Some(join_some(attempts).await)
 }
 
-/// Whether `address` belongs to this machine. Binding it would prove nothing, since some machines
-/// let programs bind any address. Instead, this connects a UDP socket to it, which sends no packet:
-/// the kernel picks the destination as the source address only if that address is local.
+/// Returns true if `address` belongs to this machine.
+///
+/// This connects a UDP socket to `address`, which sends no packet, but makes the kernel choose a
+/// source address. If the source equals `address`, the address is local. Simply binding `address`
+/// would prove nothing, since some machines let programs bind any address.
 fn is_local_address(address: SocketAddr) -> bool {
     let wildcard = if address.is_ipv4() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED)

@@ -176,12 +176,13 @@ impl PortTests {
                 "No client agent could try the ports of the new servers{cause}. Check -agent-addr."
             )));
         }
-        // Warn about agents for which we cannot be sure that they reach Tribune's ports. Either an
-        // agent has not tried the ports at all, or it has tried them from a different source
-        // address than its RPCs will have.
+        // Consul's agents were asked to open test connections to Tribune's ports. Warn about each
+        // agent whose test proves too little. Either the agent has made no connection, or it has
+        // connected from an address other than its `bind_addr`. Its RPCs will come from
+        // `bind_addr`, which a firewall may treat differently.
         //
-        // Skip the agents that run on the same machine as this command, if the command has tried
-        // the ports on their behalf.
+        // No warning is needed for an agent on this machine if this command has itself tested the
+        // ports from that agent's address.
         let not_tested_from_here =
             || names().filter(|name| !self.by_this_command.contains_key(*name));
         let untried = listed(not_tested_from_here().filter(|name| self.test_of(name).is_none()));

@@ -76,17 +76,17 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
             secret => DefaultToken::Known(Token::new(secret)),
         };
     }
-    // We still do not know whether the server has a default token, which it would apply to our
-    // requests because they carry no token. To find out, make a read that needs no permissions. It
-    // fails with 403 only if the server applies a default token that does not exist in the cluster.
+    // Asking the server which token it applies to our tokenless requests has failed. One possible
+    // cause is that the server's default token does not exist in the cluster. To test for that
+    // cause, make a read that needs no permissions, so that only a nonexistent token gets a 403.
     match anonymous
         .get("/v1/catalog/node/-?stale")
         .timeout(consul::ANSWER_TIME_MAX)
         .await
     {
         Ok(_) => DefaultToken::None,
-        // We sent no token, so the server used its `acl.tokens.default`. A 403 therefore means that
-        // a default token is configured, but that no ACL token with that secret exists.
+        // This read needs no permissions, so a 403 means that the token itself is unknown. We sent
+        // no token, so the unknown one must be the server's `acl.tokens.default`.
         Err(error) if error.status() == Some(403) => DefaultToken::Unresolved,
         // There is no telling whether the server has a default token.
         Err(_) => DefaultToken::Unknown,

@@ -57,8 +57,9 @@ pub(super) enum Form {
     TlsVersion,
     /// The mode of rate limiting: disabled, permissive or enforcing.
     RateMode,
-    /// A listening port. Consul's and Tribune's servers only have to agree on who can connect to
-    /// it: nobody, the same machine, or other machines.
+    /// A listening port. The port number does not affect security, so the comparison of Consul's
+    /// and Tribune's servers looks only at who can connect: nobody, the same machine, or other
+    /// machines.
     Listener,
 }
 

@@ -80,8 +80,9 @@ impl SecuritySettings {
                     .values
                     .insert(setting.key(), describe(setting.form, &reported));
             } else if version.is_some_and(|version| version < setting.since) {
-                // The server's Consul version predates this setting, so assume the setting's
-                // default value.
+                // The Consul server has reported no value for this security setting, because its
+                // version is too old to have the setting. Such a version behaves as if the setting
+                // had its default value.
                 settings.values.insert(
                     setting.key(),
                     describe_in_files(setting, &default_settings()),
@@ -162,11 +163,11 @@ fn value_in_files(files: &Settings, key: &str) -> Json {
 }
 
 /// Formats the value of one security setting as text for the operator. Two values with the same
-/// effect get the same text.
+/// effect get the same text. `form` is the setting's type, such as a switch or a list.
 ///
-/// Some settings have several alternative configuration keys or API fields, and `values` has one
-/// entry for each of them. `Form::Switch` and `Form::Presence` look at all entries. The other forms
-/// use only the first.
+/// A setting can have several alternative configuration keys, and `values` has one entry for each.
+/// A setting that is simply on or off counts as on if any entry is set. For other settings, the
+/// first entry is used.
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();

@@ -81,8 +81,9 @@ impl ClientCache {
     }
 
     /// The agent can hold the same data twice: as a local copy that the servers keep up to date,
-    /// and as the cached last answer to a query. The cached answer is the fallback for when the
-    /// agent gives up the local copy, so it must be refreshed whenever that copy changes.
+    /// and as the cached last answer to a query. The local copy can be dropped, for example if it
+    /// grows too large. The cached answer is then the only fallback in an outage, so it must be
+    /// refreshed whenever the copy changes.
     ///
     /// `found` is the current state of the local copy. This function returns true if the cached
     /// answer to the query `key` was not computed from that state. It returns false if no answer is
@@ -114,7 +115,8 @@ impl ClientCache {
         };
         let confirmed = Confirmation {
             at: context.now,
-            // Data without an age is being streamed from a server, and so is current now.
+            // `found.age` says how stale the agent's local copy may be. It is `None` while a server
+            // sends the agent every change, in which case the copy is current.
             age: found.age.unwrap_or_default(),
         };
         let version = Some(found.version);
@@ -161,13 +163,15 @@ impl ClientCache {
         let mut views = self
             .views
             .services(context.now, context.wall_ms, only_token.as_ref());
-        // If `permissions` is `None`, we have selected only the cached services that were fetched
-        // with the caller's own token. A server has already filtered those by ACL, so
-        // `Permissions::All` is safe here.
+        // `permissions` is `None` if the agent cannot filter services by the caller's ACL
+        // permissions itself. In that case, `views` holds only the services that a server has
+        // already filtered for the caller's token. No more filtering is needed, so use
+        // `Permissions::All`.
         let permissions = permissions.unwrap_or(Permissions::All);
-        // Drop the cached services that are too old to serve. A service has no `age` of its own
-        // while a server streams its changes to this agent. Its data is then as fresh as the last
-        // message from a server, so use `server_age` for it.
+        // Drop the cached services that are too stale to serve. `age` is the time since a service's
+        // data was last known to be current. It is `None` while a server is streaming that
+        // service's changes. The data is then as fresh as the last message from a server, so use
+        // `server_age`.
         let server_age = context.heard.age(context.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(server_age)));
 
@@ -196,8 +200,9 @@ impl ClientCache {
         let found = self
             .views
             .find(context.now, context.wall_ms, topic, token)?;
-        // Do not serve cached data that is too old. `max_stale` limits the age. So does the TTL of
-        // cached ACL permissions, if `acl.down_policy` is `deny`.
+        // Do not serve cached data that is older than `max_stale`. With `acl.down_policy = "deny"`,
+        // the TTL of cached ACL permissions is a second limit, because the data was filtered by
+        // permissions that must not be trusted for longer.
         //
         // `age` is `None` while a server is streaming updates to the data, which then counts as
         // current.

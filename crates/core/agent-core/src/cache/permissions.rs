@@ -39,8 +39,9 @@ pub enum PermissionStep {
     Use(Permissions),
     /// Use these outdated permissions, and renew them from a server in the background.
     UseAndRenew(Permissions),
-    /// Ask a server. If none answers in time, pass `outdated` to
-    /// [`PermissionCache::without_server`].
+    /// Ask a server for the token's permissions. `outdated` holds the cached permissions whose TTL
+    /// has passed, if there are any. If no server answers in time, pass them to
+    /// [`PermissionCache::without_server`], which applies `acl.down_policy`.
     AskServer {
         wait_max: Option<Duration>,
         outdated: Option<Permissions>,
@@ -192,8 +193,9 @@ impl PermissionCache {
     /// Returns a caller's cached permissions, and the time at which their TTL ends.
     ///
     /// Permissions are returned even after that time, because they are the fallback when no server
-    /// answers. But the token may have been deleted meanwhile, so this returns `None` once the
-    /// agent has heard from a server more than a day after the TTL ended.
+    /// answers. The token may have been deleted meanwhile, so the fallback is limited to one day.
+    /// That day is measured up to the last message from a server, so that permissions do not run
+    /// out in the middle of an outage.
     fn find(&mut self, context: &CacheContext, caller: &Caller) -> Option<(Permissions, Duration)> {
         let entry = self.entries.find(caller, |entry| Some(entry.clone()));
         entry.filter(|(_, fresh_until)| !context.has_expired(*fresh_until))

@@ -134,9 +134,12 @@ pub struct ClientRead<'a> {
     /// servers. It consists of the data's topic and the caller's token. `None` if the agent cannot
     /// mirror the data for this kind of query.
     view_key: Option<(FeedTopic, TokenId)>,
-    /// For a blocking query that waits on the agent's local copy of the data: how far that copy had
-    /// got in the servers' stream of changes when the wait began. Comparing it with the current
-    /// position shows whether the agent has replaced the copy during the wait.
+    /// For a blocking query that waits on the agent's local copy of the data: the copy's position
+    /// in the servers' stream of changes when the wait began.
+    ///
+    /// The copy can be replaced during the wait, for example if the token's permissions change. The
+    /// query's index then means nothing for the new copy, so the query must return. It detects a
+    /// replacement by a lower index, or by a different cluster or permissions in the position.
     waits_from: Option<Position>,
     /// True if a server has not answered this read in time, but the request to it is still open. If
     /// the cache cannot answer either, the read then goes back to waiting for that server instead
@@ -147,7 +150,9 @@ pub struct ClientRead<'a> {
     /// for that filtering, from when `ask_keepers` requests the instances until `use_newest`
     /// receives them.
     keeper_permissions: Option<Permissions>,
-    /// The last answer to this query, held here while the caller's permissions are resolved.
+    /// The cached previous answer to this query, which is the fallback when no server responds. It
+    /// may be served only after the caller's current permissions have been checked, so it is kept
+    /// here until those are known.
     remembered: Option<RememberedAnswer>,
 }
 
@@ -360,8 +365,9 @@ impl<'a> ClientRead<'a> {
         // agents. Their lists are unfiltered, so this agent must remove the instances that the
         // caller may not see.
         //
-        // It cannot do that if the servers use ACLs (`is_checked` is true) but this agent has them
-        // disabled, which shows in every caller getting `Permissions::All`.
+        // If the servers use ACLs (`is_checked`) but this agent has ACLs disabled, it cannot
+        // filter, and so must not fetch the lists. `Permissions::All` reveals that case, because it
+        // stands for disabled ACLs and not for any real token.
         let can_filter = !access.is_checked || *permissions != Permissions::All;
         let may_ask = can_filter && context.wall_ms < access.until_ms;
         if !may_ask {
@@ -392,9 +398,8 @@ impl<'a> ClientRead<'a> {
             // cached list of the service's instances. The list must pass two age checks.
             //
             // `may_answer` applies the operator's limits, such as `max_stale`. `has_expired`
-            // rejects a list that was already a day old when we last heard from a server. It leaves
-            // out the outage itself, so that a list that was fresh when the outage began stays
-            // usable.
+            // rejects a list that was already long out of date when this agent last heard from a
+            // server.
             let is_usable = cache.may_answer(age) && !context.has_expired(listed_at);
             let is_newer = last_age.is_none_or(|last_age| age < last_age);
             if is_usable && is_newer {
@@ -431,7 +436,8 @@ impl<'a> ClientRead<'a> {
         ReadStep::FromLastAnswer(last.rows, last.confirmed.age(context.now))
     }
 
-    /// Fails the read, unless a server may still answer it.
+    /// Call this when the cache cannot answer the read. If a request to a server is still open, the
+    /// read goes back to waiting for that server. Otherwise, it fails with `refusal`.
     fn refuse_or_wait(&self, refusal: Refusal) -> ReadStep {
         if self.is_server_pending {
             ASK_SERVER_WITHOUT_LIMIT

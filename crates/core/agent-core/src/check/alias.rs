@@ -19,10 +19,10 @@ use crate::state::State;
 /// Recomputes the status of alias checks. An alias check copies the health of a service, its
 /// target, so it has to be recomputed whenever that service changes.
 ///
-/// If an alias check is critical and its target does not exist, recomputing it is postponed until
-/// the check has been written to the catalog. This is for compatibility with Consul, where a new
-/// alias check first appears in the catalog exactly as it was registered. Recomputing the check
-/// earlier would replace its output with a message about the missing target.
+/// In Consul, a new alias check first appears in the catalog exactly as it was registered, even if
+/// its target does not exist. Recomputing a critical check without a target would replace its
+/// output with a message about the missing service. So that is postponed until the check has been
+/// written to the catalog.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {
@@ -49,17 +49,23 @@ pub(crate) fn follow(state: &mut State) {
                 continue;
             }
             let (status, output) = alias_result(state, &target);
-            // If this changes the check, the service that owns the check is added to `aliases.due`.
-            // That service comes later in the order, so its own alias checks are updated too.
+            // Changing this check changes the health of the service that owns it, and other alias
+            // checks may mirror that service. `run::follow` marks those for recomputation. This
+            // loop visits services in dependency order, so it still reaches them, unless the
+            // aliases form a cycle.
             run::follow(state, &id, status, output);
         }
     }
-    // Discard the services that have become due again after their turn. Otherwise, alias checks
-    // that depend on each other in a cycle could trigger each other forever.
+    // `due` lists the services whose alias checks must be recomputed. Keep only those that the loop
+    // above has deliberately put off. If we also kept the services that changed again during the
+    // loop, alias checks that form a cycle could trigger each other forever.
     state.checks.aliases.due = postponed;
 }
 
-/// True if the alias check `id` is critical, has no target, and is not in the catalog yet.
+/// Returns true if the alias check `id` must be written to the catalog as it is, before its status
+/// is recomputed. That applies to a critical check with a pending write, if the service `target`
+/// that it mirrors is not registered. Recomputing it first would overwrite the output with which it
+/// was registered.
 fn must_postpone(state: &State, target: &ServiceId, id: &CheckId) -> bool {
     let is_critical = state
         .checks

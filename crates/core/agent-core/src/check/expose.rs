@@ -55,9 +55,11 @@ impl Exposes {
         }
     }
 
-    /// Records that a check of `service` was added or removed. If a proxy exposes that service's
-    /// checks, each through a port of its own, this sets `is_due` so that the ports are assigned
-    /// again.
+    /// Call this when a health check of `service` was added or removed.
+    ///
+    /// A service behind a mesh proxy can be health-checked through that proxy, which opens one port
+    /// for each check. If that applies to `service`, this sets `is_due`, so that a new check gets a
+    /// port and a removed check frees its port.
     pub fn check_moved(&mut self, service: &ServiceId) {
         if !self.is_due {
             self.is_due = self

@@ -55,7 +55,9 @@ pub(crate) struct Flap {
 const MILLIPOINTS_PER_POINT: u64 = 1000;
 
 impl Flap {
-    /// Returns the check's flapping penalty at `now`, after the decay since its last status change.
+    /// Returns the check's flapping penalty at `now`, in points. Each change of status adds points,
+    /// which then decay over time. With too many points, the check counts as flapping, and its
+    /// reported status cannot improve.
     pub fn points(&self, now: Duration, settings: &FlapSettings) -> u32 {
         let millipoints = self.millipoints_at(now, settings);
         u32::try_from(millipoints / MILLIPOINTS_PER_POINT).unwrap_or(u32::MAX)

@@ -45,11 +45,12 @@ pub(crate) enum RunState {
     Running { due: Duration, began: Duration },
 }
 
-/// When this agent replaces a Consul agent on a node, it takes over the last statuses of the health
-/// checks, so that they do not all start as critical. See `inherit.rs`.
+/// The agent's progress in learning the statuses of its health checks, after it has replaced a
+/// Consul agent on a node.
 ///
-/// This enum says what the agent is still waiting for in that process. The sets hold the ids of the
-/// checks whose status it does not know yet.
+/// Most statuses are not on disk, so the checks would start as critical, and take healthy services
+/// out of discovery. To prevent that, the agent delays its writes to the catalog until it has read
+/// the last statuses from there, or has run the checks.
 #[derive(Debug, Default)]
 pub(crate) enum Inheritance {
     #[default]

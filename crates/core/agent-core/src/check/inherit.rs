@@ -20,9 +20,9 @@ use crate::restart_state::Line;
 use crate::state::State;
 use crate::timers::timer_queue::Timer;
 
-/// After replacing a Consul agent, this agent delays its writes to the catalog until the checks
-/// with an unknown status have run once. This is the longest delay. It equals the default timeout
-/// of a probe.
+/// When this agent replaces a Consul agent, it may not find the last status of every check. It then
+/// delays its writes to the catalog until those checks have run once, because it would otherwise
+/// report them as critical. This is the longest delay. It equals the default timeout of a probe.
 const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// After replacing a Consul agent, this agent runs the checks with an unknown status as early as it
 /// can. It still waits until it has been up for this long, because a check may connect to one of
@@ -39,9 +39,9 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
         let needs_lookup = match check.plan.run {
-            // The status of these checks must be looked up in the catalog, because Consul's agent
-            // does not save it on disk. `Run::Probe` is a check that the agent runs itself, and
-            // `Run::Follow` is an alias check of another node.
+            // The Consul agent that we replace has not saved the status of these checks on disk, so
+            // we must take it from our first read of the catalog. `Run::Probe` is a check that the
+            // agent runs itself, and `Run::Follow` is an alias check of another node.
             Run::Probe(_) | Run::Follow(..) => true,
             Run::Ttl(_) => !saved.contains(id),
             Run::Alias(_) | Run::Fixed => false,
@@ -78,8 +78,9 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         }
     }
 
-    // Writes to the catalog will wait until the checks in `unknown` have a result. Leave out TTL
-    // checks, because the agent cannot run them: only an application can report their status.
+    // `unknown` holds the checks for which we have found no previous status. Writes to the catalog
+    // will wait until those checks have run, so that they are not wrongly reported as critical. Do
+    // not wait for TTL checks, because only an application can report their status.
     let is_ttl = |check: &Check| matches!(check.plan.run, Run::Ttl(_));
     unknown.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
     run_soon(state, &unknown);
@@ -125,9 +126,9 @@ pub(crate) fn count_results(state: &mut State) {
     let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else {
         return;
     };
-    // `unknown` holds the checks whose first result we are waiting for. Keep removing its first
-    // element as long as that check has a result. We only need to know whether the set becomes
-    // empty, so we can stop at the first check that has none.
+    // Writes to the catalog can resume once every check in `unknown` has had its first result.
+    // Remove checks with a result from the front of the set. Stop at the first check without one,
+    // because a single such check already means that we must keep waiting.
     while let Some(id) = unknown.first()
         && !state.checks.get(id).is_some_and(lacks_result)
     {

@@ -20,7 +20,8 @@ use crate::state::State;
 /// Assigns a listener port on the proxy to each check that a proxy exposes. Checks that are not
 /// exposed any more lose their port.
 pub(crate) fn assign_listeners(state: &mut State) {
-    // `is_due` is set when a proxy or one of the checks that it exposes has changed.
+    // The ports need to be assigned again only if a proxy, or a check that runs through a proxy,
+    // has changed. `is_due` records such a change.
     if !state.checks.exposes.is_due {
         return;
     }

@@ -55,7 +55,9 @@ pub(crate) struct Check {
     pub is_last_chance: bool,
     /// True if a configuration file declares the check. Its definition is then not saved to disk.
     pub is_declared: bool,
-    /// The listener of the proxy that exposes the check, if there is one.
+    /// A service that only its mesh proxy can reach is health-checked through that proxy. In that
+    /// case, this is the listener that the proxy opens for this check, and that the agent probes
+    /// instead of the service.
     pub listener: Option<Listener>,
     /// The check as the agent's HTTP API shows it, and as it is written to the catalog.
     pub row: Arc<CheckRow>,

@@ -71,8 +71,9 @@ pub(crate) struct ProbePlan {
 pub(crate) struct CheckScope<'a> {
     /// The `host:port` that the check's service advertises, if the service has a port.
     pub target: Option<&'a str>,
-    /// True if the check is part of a service's definition. The API then shows an omitted interval
-    /// or timeout as an empty string.
+    /// True if the check is nested in a service's definition, and false if it is registered on its
+    /// own. The HTTP API shows an omitted interval or timeout as `""` for a nested check, and as
+    /// `"0s"` otherwise.
     pub within_service: bool,
 }
 
@@ -173,7 +174,9 @@ pub(crate) fn plan(
             ("tcp", probe(check, spec, eager))
         }
         (Some((kind, api_name)), _) => (api_name, run_of_kind(check, kind, limits)?),
-        // `refuse_contradictions` has already refused this case, with the same message.
+        // The definition names no kind of check, and there is no service port to probe by default.
+        // `refuse_contradictions` has already rejected such a definition, so this arm only makes
+        // the match complete.
         (None, None) => return Err(invalid(messages::CHECK_NEEDS_TTL)),
     };
 

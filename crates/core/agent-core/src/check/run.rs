@@ -305,8 +305,9 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let is_critical = status == CheckStatus::Critical;
     state.schedule.timers.set(Timer::Run(id.clone()), next_run);
     on_judged(state, &id, &result.status, status, output);
-    // `note` says what is wrong with a mesh proxy's configuration. If it has changed, write the
-    // check to the catalog immediately. Other changes of the output are written with a delay.
+    // If the check belongs to a misconfigured mesh proxy, a note about the mistake was appended to
+    // its output above. A change of output alone normally reaches the catalog only after a delay.
+    // If the note has changed, write the check at once, so that operators see the change promptly.
     if has_note_changed {
         state.check_changed(&id);
     }
@@ -394,11 +395,11 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
     }
 }
 
-/// Estimates how long the machine was suspended. Returns zero unless the next timer is far overdue.
-/// If it is, all the time since the agent's previous input counts as suspended.
+/// Estimates how long the machine was suspended. If the agent's next timer is far overdue, all the
+/// time since the agent's previous input counts as suspended. Otherwise, the result is zero.
 ///
-/// The estimate errs on the high side. It postpones the deregistration of critical services, and
-/// deregistering late is better than deregistering early.
+/// The estimate errs on the high side. The caller extends deadlines by it, such as the one for
+/// deregistering a critical service, and deregistering late is better than deregistering early.
 pub(crate) fn suspended(state: &State, now: Duration) -> Duration {
     let Some(next_timer) = state.schedule.timers.earliest() else {
         return Duration::ZERO;
@@ -466,11 +467,12 @@ pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, outp
     publish_status(state, id, output);
 }
 
-/// Records a check's result and updates the status that clients see. `found` is the raw result, and
-/// `status` is what the success and failure thresholds have made of it.
+/// Records a check's result and updates the status that clients see. `found` is the raw result of
+/// one run. `status` is the check's status after applying the thresholds for consecutive successes
+/// and failures.
 ///
-/// If the status changes too often, the check is marked as flapping, which keeps its visible status
-/// from improving.
+/// If `status` changes too often, the check counts as flapping. Clients then see no improvement
+/// until it has been stable for a while.
 fn on_judged(
     state: &mut State,
     id: &CheckId,
@@ -585,9 +587,9 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
         return;
     }
 
-    // Find out whether this is the check's first result. `on_judged` has already counted the
-    // result, so the count is 1 in that case, not 0. Alias checks are excluded, because they only
-    // copy the results of other checks.
+    // A check's first result is logged further down if it is a failure, even if the status does not
+    // change. The caller has already counted the current result, so a count of 1 means that it is
+    // the first. Alias checks are excluded, because they only copy the results of other checks.
     let is_first_own_result =
         check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
     let row = Arc::make_mut(&mut check.row);

@@ -20,9 +20,11 @@ pub struct HeldKeys {
     /// The value is 0 if it was saved by an older version of Tribune, which did not store the
     /// index.
     pub index: u64,
-    /// True if at least one of these keys was created before the cluster was last restored, and so
-    /// came from the backup. This shows that the backup covered the synced prefix. A key that is
-    /// missing after the restore is then assumed to have been deleted on purpose, rather than lost.
+    /// True if at least one of the keys in `names` came from a restored backup.
+    ///
+    /// The node uses this to judge a key that is missing after a restore. If other keys under the
+    /// same prefix came from the backup, the backup covered that prefix. The missing key is then
+    /// assumed to have been deleted before the backup was taken, rather than lost.
     #[serde(skip)]
     pub has_restored_key: bool,
     /// The cluster that the keys came from. `None` if an agent or server is too old to report it.
@@ -34,8 +36,9 @@ pub struct HeldKeys {
 /// deletion.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LostKey {
-    /// A key that the node has synced is missing from the latest read, but no server has confirmed
-    /// that it was deleted. This error goes away once a server answers.
+    /// A key that the node has synced is missing from the latest read, but it is not known which
+    /// cluster that read came from. So the node cannot tell a deletion from a loss of data. This
+    /// error goes away once a server answers and identifies its cluster.
     #[error("{0:?} is missing, and no server confirms yet that it was deleted")]
     Unconfirmed(String),
     #[error(
@@ -78,13 +81,14 @@ impl HeldKeys {
             let is_same_cluster = new_origin.cluster == old_origin.cluster;
             let was_restored_meanwhile = new_origin.start_index != old_origin.start_index;
             let is_up_to_date = new.index >= self.index;
-            // The KV key `missing` existed when this node last read the keys for its files, but is
-            // gone. Decide whether it was deleted on purpose, or whether the cluster has lost it.
+            // This node writes KV keys to files, and the key `missing` has disappeared since the
+            // previous read. If it was deleted on purpose, the files may be updated. If the cluster
+            // has lost it, we must fail and keep the files.
             //
             // If the cluster was rebuilt or restored in between, check whether any key that we have
-            // just read came from a backup. If so, the backup included the keys for our files, and
-            // we assume that `missing` was deleted before the backup was taken. If not, we assume
-            // that the data was lost.
+            // just read came from a backup. If so, the backup covered our key prefix, and we assume
+            // that `missing` was deleted before the backup was taken. If not, we assume that the
+            // data was lost.
             let is_deleted = if !is_same_cluster {
                 new.has_restored_key
             } else if was_restored_meanwhile {

@@ -97,8 +97,9 @@ impl Updater {
     /// steps ignore the `bool`.
     pub fn next(&mut self, done: Step, result: Result<bool, String>) -> Option<Step> {
         if done == Step::Rename {
-            // This step renames the files one by one, so it may have replaced some of them even if
-            // it failed.
+            // `Step::Rename` moves the new files into place one by one, so even a failure may have
+            // replaced some of them. The status must therefore stop claiming that the old version
+            // is in place, and the program that uses the files needs a reload.
             self.status.applied = None;
             self.owes_reload = true;
             self.status.hash.clear();

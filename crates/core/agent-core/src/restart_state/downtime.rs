@@ -119,9 +119,12 @@ pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downti
     // that the machine has rebooted. The statuses in the catalog are then outdated too, so do not
     // use them.
     saved.inherits_statuses = false;
-    // `saved.checks` holds only checks that applications registered through the API. Those
-    // applications may have stopped while the agent was down. So a check without a valid saved
-    // result starts as critical, whatever initial status it asked for.
+    // `saved.checks` holds the checks that applications have registered through the API. Those
+    // applications may have stopped while the agent was down, so the initial status that they asked
+    // for cannot be trusted. A check without a valid saved result therefore starts as critical.
+    //
+    // Skip the checks with which an operator drains traffic from a service, because their status is
+    // an instruction and does not go out of date.
     for id in saved.checks.keys().filter(|id| !is_drain(id)) {
         saved
             .states

@@ -160,8 +160,10 @@ fn merge_checks(
     let mut deregistered = Vec::new();
     for check in checks {
         let id = CheckId::from(check.definition.check_id.as_str());
-        // If this import adds a service that Tribune does not have, import all of its checks, even
-        // those that an earlier import has already seen.
+        // We are importing the checks of a Consul agent. Normally, only those that are new since
+        // the last import are taken, so that a check deregistered in Tribune does not return. But
+        // if this import adds the check's service, take the check in any case, so that the service
+        // does not lack its checks.
         if check.is_new || added_services.contains(&check.service) {
             saved.states.remove(&id);
             let persisted = persisted_check(check, saved);
@@ -200,8 +202,9 @@ fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> Persiste
         is_maintenance,
         is_new: _,
     } = check;
-    // Consul does not record whether a check was nested in its service's definition. But nested
-    // checks get ids that begin with `service:` and the service's id.
+    // Tribune saves whether a check was nested in its service's definition, because the HTTP API
+    // shows nested checks slightly differently. Consul does not record that, so infer it from the
+    // id: nested checks get ids that begin with `service:` and the service's id.
     let within_service = definition
         .check_id
         .starts_with(&format!("service:{service}"));
@@ -225,7 +228,8 @@ fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> Persiste
     }
 }
 
-/// Encodes the whole file of registrations, with one JSON value on each line.
+/// Encodes `saved` as the complete file in which the agent keeps its services and checks across
+/// restarts. Each line is one JSON value.
 fn encode(saved: SavedRegistrations) -> Vec<u8> {
     let services = saved
         .services

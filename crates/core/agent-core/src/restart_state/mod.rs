@@ -37,8 +37,10 @@ use crate::timers::timer_queue::Timer;
 pub(crate) enum Line {
     /// The first line of the file, which gives the version of its format.
     Registrations(u32),
-    /// Marks the start of each batch of lines that is appended to the file. The number is this
-    /// marker's own byte offset. All bytes before that offset were already synced to disk.
+    /// A marker at the start of each batch of appended lines. The number is the marker's own byte
+    /// offset, and all bytes before it were already synced to disk. When the agent loads the file,
+    /// it thus knows that damage before a marker is real corruption, and not just an interrupted
+    /// write.
     Saved(usize),
     Service(Box<PersistedService>),
     /// A service was deregistered.
@@ -85,25 +87,26 @@ pub(crate) struct Journal {
     /// The check statuses that were loaded from disk when the agent started. Each is kept here
     /// until its check is registered.
     pub restored: SortedMap<CheckId, PersistedState>,
-    /// Counts the changes that have been queued for the journal, the file in which the agent saves
-    /// its services and checks. A queued line counts as one change, and so does a request to
-    /// rewrite the file. When a write includes new check statuses, all of those statuses count as
-    /// one change.
+    /// A running count of the changes queued for the journal, the file in which the agent saves its
+    /// services and checks. A change is on disk once the counter `saved` reaches the value that
+    /// this counter had after queuing it.
     pub put: u64,
     /// How many of the changes that were queued for the agent's journal file have been written to
     /// disk. The field `put` counts all the queued changes, whether written or not.
     pub saved: u64,
-    /// The field `put` is a running total of the changes queued for the journal file. This is the
-    /// value that `put` had when the current write to the file began, and it becomes the value of
-    /// `saved` once that write succeeds. It is `None` if no write is in progress.
+    /// How many changes had been queued for the journal file when the current write began, or
+    /// `None` if no write is in progress. Once the write succeeds, that many changes are on disk,
+    /// and the number is stored in `saved`.
     put_being_saved: Option<u64>,
     /// The length of the file, including a write that is in progress.
     file_bytes: usize,
     /// The length of the file right after it was last rewritten from scratch.
     rewritten_bytes: usize,
-    /// The bytes appended for new services and checks since the file was last compacted. Compaction
-    /// would keep these bytes, so they do not count towards triggering it. A deregistration resets
-    /// the count, because it may have made some of them obsolete.
+    /// The bytes appended to the journal file for new services and checks since it was last
+    /// compacted.
+    ///
+    /// The file is compacted when it is much larger than its live data, and these bytes count as
+    /// live. A deregistration resets the count, because it may have made some of them obsolete.
     added_bytes: usize,
     /// False if the next save must rewrite the whole file, as at the start and after a failure.
     can_append: bool,
@@ -152,9 +155,9 @@ pub enum RestoreError {
 
 /// The format of the file.
 const FORMAT: u32 = 1;
-/// The format number that the earliest versions of Tribune wrote. Although 2 is higher than the
-/// current `FORMAT`, it stands for the older format. The two differ only in how check states are
-/// encoded.
+/// The format number that the earliest versions of Tribune wrote into the file of saved services
+/// and checks. The agent still reads such files, which differ only in how check states are encoded.
+/// A future format must therefore not reuse this number.
 const FORMAT_OF_FIRST_AGENTS: u32 = 2;
 /// How long a changed check status waits before it is saved to disk, so that one write can save
 /// many of them. Registrations are saved without delay.
@@ -332,9 +335,9 @@ pub(crate) fn flush(state: &mut State) {
 pub(crate) fn rewrite_now(state: &mut State) {
     if state.journal.is_on {
         state.journal.can_append = false;
-        // The next statement sets a timer for rewriting the journal file. Count that rewrite as an
-        // unsaved change, so that an agent that stops before the timer fires still writes the file
-        // on shutdown.
+        // The file in which the agent saves its services and checks is rewritten when the timer
+        // below fires. If the agent stops before that, it writes the file only if there are unsaved
+        // changes. So add one to the count of queued changes.
         state.journal.put += 1;
         state.schedule.timers.set(Timer::Persist, state.now);
     }

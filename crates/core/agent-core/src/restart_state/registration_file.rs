@@ -25,11 +25,13 @@ pub fn read_registrations(disk: &mut dyn Disk) -> Result<Vec<u8>, DiskError> {
             Err(error) => Err(error),
         };
     };
-    // The page cache may hold bytes that an earlier process wrote but never synced. Writing the
-    // file again makes sure that a later power cut does not lose them.
+    // The agent is about to rely on `bytes`. But the previous process may have died before syncing
+    // them, so that they exist only in the page cache, and a power cut would lose them. Make them
+    // durable by writing and syncing a new copy of the file.
     if replace_file(disk, REGISTRATIONS_FILE, &bytes).is_err() {
-        // Replacing the file needs space for a temporary copy, which the disk may not have. Fall
-        // back to syncing the existing file in place.
+        // Writing a new copy of the file has failed, perhaps because the disk is full. The existing
+        // file has the same contents, so make that one durable instead, by syncing it and its
+        // directory.
         disk.sync(REGISTRATIONS_FILE)?;
         disk.sync_dir()?;
     }

@@ -37,8 +37,9 @@ pub(crate) fn restore(
     declare::declare(state, declared).map_err(RestoreError::Declared)?;
     for (id, service) in &mut state.services {
         // With `enable_tag_override`, others may have changed the service's tags in the catalog.
-        // Without a saved definition, we cannot tell whether the configured tags have changed too.
-        // Assume that they have not, so that the catalog's tags are kept.
+        // The agent should overwrite those tags only if the tags in its configuration have changed
+        // since its last run. For a service that the last run did not save on disk, there is
+        // nothing to compare with. Assume no change, so that the catalog's tags are kept.
         if !saved_services.contains(id) {
             service.has_new_tags = false;
         }

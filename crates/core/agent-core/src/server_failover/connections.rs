@@ -31,7 +31,9 @@ const RETRY_FIRST: Duration = Duration::from_millis(50);
 /// The upper limit of the backoff before the agent dials again, after it has failed to connect to
 /// every server.
 const RETRY_LONGEST: Duration = Duration::from_secs(1);
-/// An agent stays with a server for at least this time, and up to twice as long, at random.
+/// An agent picks a server anew from time to time, so that a server that has restarted gets its
+/// share of agents again. It first stays with a working server for a random time, between this
+/// value and twice this value.
 const STAY_MIN: Duration = Duration::from_secs(120);
 /// If its server has had no leader for this long, the agent tries another server. An election takes
 /// less time, so the server may be cut off from the rest of the cluster. The wait doubles each time
@@ -208,9 +210,9 @@ impl Connections {
             untried
         };
         let address = self.choose(&choices)?;
-        // If the choice fell on the server that we are already connected to, keep that connection
-        // and look again later. This is right even if the server seems unhealthy. It is then in
-        // `failed`, and can only have been chosen because all other servers have failed too.
+        // `address` is the server that we have picked to dial next. If we are already connected to
+        // it, keep that connection and pick again later. This is right even if the server seems
+        // unhealthy, because an unhealthy server is picked only when all others have failed too.
         if self.current_server() == Some(address) {
             self.next_dial_at = self.stay_until(now);
             return None;

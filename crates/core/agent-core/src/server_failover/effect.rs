@@ -10,7 +10,8 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);
 
-/// The kind of a request, which decides whether it may be resent or shared, and when it fails.
+/// The kind of a client agent's request to the servers. It decides whether the request may be
+/// resent, whether callers with identical requests can share one, and when the request fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
     /// A write. The servers apply it only once, even if the agent sends it several times.
@@ -20,8 +21,8 @@ pub enum RequestKind {
     /// A request that is never sent twice. An example is an OIDC login, because the identity
     /// provider accepts an authorization code only once.
     Once,
-    /// A write that the agent retries on its own later. It fails immediately if no server is
-    /// reachable, instead of waiting for one.
+    /// A write with which anti-entropy syncs the agent's services and checks to the catalog. It
+    /// fails immediately if no server is reachable, because anti-entropy retries it later anyway.
     Sync,
     /// A read that accepts stale data. It fails immediately if no server is reachable, because the
     /// agent may be able to answer from its cache instead.

@@ -81,8 +81,9 @@ struct Request<W> {
     begun_at: Duration,
     /// The connections on which the request was sent and still awaits an answer.
     sent_to: BTreeSet<ConnectionId>,
-    /// How often the request was sent. An attempt is not counted if its server replied that it did
-    /// not carry out the request.
+    /// The number of attempts of this request that a server may have carried out. If there was more
+    /// than one, an error from one attempt does not prove that the request had no effect, so the
+    /// outcome is marked as uncertain.
     sends: u32,
     /// How many times this request has been left without a connection. A request can be sent to
     /// several servers at once, so a closed connection counts only if it was the last one on which
@@ -91,7 +92,7 @@ struct Request<W> {
     /// The time at which the request fails with a timeout.
     ///
     /// Until the request has been sent, the deadline limits how long we wait for a reachable
-    /// server. When the request is sent, the deadline changes to `begun_at` plus `answer_wait`.
+    /// server. Sending the request extends the deadline, so that the server has time to answer.
     deadline: Option<Duration>,
 }
 
@@ -210,9 +211,9 @@ impl<W> ServerRequests<W> {
             RequestKind::Wait => {
                 self.blocking_queries.insert(body.clone(), number);
             }
-            // Track both kinds of write in `writes` until they are answered. `Sync` differs from
-            // `Write` in that it fails at once if no server is reachable, because the agent retries
-            // it later anyway.
+            // Keep the numbers of all unanswered writes in `writes`, including those of
+            // anti-entropy (`Sync`). The agent uses the set to tell the servers which writes are
+            // finished, so that they need not keep those results.
             RequestKind::Write | RequestKind::Sync => {
                 self.writes.insert(number);
             }
@@ -325,10 +326,12 @@ impl<W> ServerRequests<W> {
         self.connections.set_has_leader(now, has_leader);
         if !has_leader {
             self.watch.ask_by(now + LEADERLESS_ASK_INTERVAL);
-            // The server has no leader. Fail the requests that began at least `server_wait` ago,
-            // which is how long a request may wait for a usable server. The agent switches servers
-            // when there is no leader, so a request could otherwise wait for a leader on each
-            // server in turn.
+            // The server has no leader. Fail the requests that have already waited for
+            // `server_wait`, the limit for finding a usable server. The agent switches servers when
+            // there is no leader, so a request could otherwise wait on each server in turn.
+            //
+            // Requests are sorted by deadline, not by age. A request is old enough if its deadline
+            // is at least `server_wait` earlier than that of a request that begins now.
             let deadline_of_new_request = now + self.answer_wait();
             self.fail_due(deadline_of_new_request - self.server_wait);
         }
@@ -372,26 +375,24 @@ impl<W> ServerRequests<W> {
         self.answered(connection, number)
     }
 
-    /// Like [`ServerRequests::refused`], but for a server that has certainly not carried out the
-    /// request, and never will.
+    /// Handles a server's reply that it has not carried out a request, and never will. Use
+    /// [`ServerRequests::refused`] instead if the server may have carried it out.
     ///
-    /// Normally, if a request was sent more than once and then fails, its callers are told that the
-    /// outcome is uncertain, because one of the other attempts may have succeeded. An attempt that
-    /// the server has declined cannot have succeeded. So this function leaves that attempt out of
-    /// the count.
+    /// If a request was sent to several servers and then fails, its callers are normally told that
+    /// the outcome is uncertain, because one of the attempts may have succeeded. A declined attempt
+    /// cannot have succeeded, so it does not make the outcome uncertain.
     pub fn declined(
         &mut self,
         connection: ConnectionId,
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
-        // `sends` counts the attempts of this request that a server may have carried out. The
-        // server on `connection` has certainly not carried out its attempt, so subtract that
-        // attempt if the request stays open on another server.
+        // When a server seems unhealthy, the agent sends the same request to a second one. `sends`
+        // counts the attempts that may have been carried out. The server on `connection` has
+        // replied that it did not carry out its attempt, so subtract that one.
         //
-        // If no other server is left, `refused` completes the request now. That code assumes that
-        // `sends` includes the final attempt, and reports an uncertain outcome if `sends > 1`. So
-        // do not subtract in that case.
+        // Do not subtract it if it was the last open attempt. `refused` then completes the request,
+        // and expects `sends` to include the final attempt.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
             request.sends -= 1;
         }
@@ -516,9 +517,9 @@ impl<W> ServerRequests<W> {
                 ServerState::Suspect => self.connections.suspect(now),
                 ServerState::Gone => return self.give_up(now, connection),
             }
-            // `watch.ask` decides whether to ask the server for its status, and needs a request
-            // number in case it does. Pass it the next unused number, and advance `last_number`
-            // only if the status request is really sent.
+            // The agent asks its server for its status from time to time, to notice if the server
+            // hangs. `watch.ask` decides whether that is due. Offer it the next unused request
+            // number, and mark that number as used only if a status request is sent.
             if let Some(number) = self.watch.ask(now, oldest_begun_at, self.last_number + 1) {
                 self.last_number = number;
                 self.effects

@@ -32,8 +32,8 @@ const UNFINISHED_LONGEST: Duration = Duration::from_secs(60);
 /// The apparent health of the current server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerState {
-    /// The agent need not act. Either the server seems healthy, or its problem has already been
-    /// reported as `Suspect`.
+    /// The agent need not act. Either the server seems healthy, or an earlier call has returned
+    /// `Suspect`, so that the agent is already trying another server.
     Works,
     /// The server is silent, or has left a request unanswered for too long. The agent connects to
     /// another server, and sends the outstanding requests there too.
@@ -165,10 +165,12 @@ impl ServerWatch {
     /// Decides whether the agent should keep using its current server. On `ServerState::Suspect`,
     /// the caller keeps the connection open, but also sends its requests to another server.
     ///
-    /// Each `Suspect` makes the agent open a connection, so it is not returned on every call. An
-    /// unanswered status request causes it only once, because a server that stays silent soon
-    /// counts as `Gone`. An unanswered ordinary request causes it repeatedly, with growing pauses,
-    /// because all servers may be busy.
+    /// Each `Suspect` makes the agent open a connection, so it is not returned on every call:
+    ///
+    /// - If the server ignores the agent's periodic status request, `Suspect` is returned once. If
+    ///   the silence continues, the result becomes `Gone`.
+    /// - If an ordinary request stays unanswered, `Suspect` is returned repeatedly, to try one
+    ///   server after another. The pauses grow, because all servers may simply be busy.
     pub fn judge(&mut self, now: Duration, oldest_began_at: Option<Duration>) -> ServerState {
         if let Some(pending) = &mut self.pending {
             if pending.heard_at + GONE_AFTER <= now {
@@ -183,13 +185,12 @@ impl ServerWatch {
             .switch_due(oldest_began_at)
             .is_some_and(|due| due <= now)
         {
-            // A request has been unanswered for too long, so the agent will try another server. The
-            // pause between such switches doubles each time, as long as the same requests stay
-            // stuck.
+            // A request has been unanswered for too long, so the agent will try another server. If
+            // that one does not answer either, the agent tries a further one after a pause. The
+            // pause doubles each time, because all servers may simply be busy.
             //
-            // If the oldest unanswered request began after the last pause had ended, the requests
-            // that were stuck before have all finished. In that case, start again with the shortest
-            // pause.
+            // If the oldest unanswered request began after the previous pause had ended, this is a
+            // new problem. In that case, start again with the shortest pause.
             let is_new_problem =
                 oldest_began_at.is_some_and(|began_at| began_at >= self.backoff_ends_at);
             let wait = if is_new_problem {

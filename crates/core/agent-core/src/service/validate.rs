@@ -11,8 +11,9 @@ use crate::error::RequestError;
 /// Refuses an invalid service. Its checks are validated elsewhere.
 ///
 /// # Errors
-/// The first mistake in the name, address, weights or metadata, or else a list of all other
-/// mistakes.
+/// A mistake in the name, address, weights or metadata is reported alone. If those fields are
+/// valid, the error lists all mistakes in the remaining fields, such as those of a proxy or
+/// sidecar.
 pub(crate) fn service(definition: &ServiceDefinition) -> Result<(), RequestError> {
     let invalid = |text: &str| Err(RequestError::Invalid(text.to_owned()));
     if definition.name.is_empty() {

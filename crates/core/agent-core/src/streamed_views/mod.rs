@@ -108,8 +108,8 @@ pub struct Views {
     /// the next number.
     last_version: u64,
     /// A counter that increases whenever an ACL token gains or loses access to an entry in the
-    /// cache. It also increases when a new entry is first filled with data, because no token can
-    /// read the entry before then.
+    /// cache, which includes the moment when a new entry first gets data. When the counter changes,
+    /// the agent saves the cache to disk without the usual delay.
     grants: u64,
     effects: Vec<ViewEffect>,
 }
@@ -272,9 +272,9 @@ impl Views {
     /// Returns the query and the ACL token with which to subscribe to a server's stream of cache
     /// updates. Returns `None` if the stream `id` is not needed any more.
     ///
-    /// Subscribing requires the secret of a token, and secrets are not saved across a restart. If
-    /// the stream updates a cache entry, and the agent lacks the secret of every token that may
-    /// read the entry, this also stops the stream.
+    /// Subscribing requires a token's secret, and secrets are not saved across a restart. So the
+    /// agent may have a cache entry, but no secret with which to update it. In that case, this
+    /// function also marks the entry's stream as stopped, and returns `None`.
     pub fn subscription(&mut self, id: &StreamId) -> Option<(FeedQuery, Caller)> {
         let (topics, after, caller) = match id {
             StreamId::Token(id) => {
@@ -331,10 +331,12 @@ impl Views {
         true
     }
 
-    /// Updates the cache after the agent has sent a one-off `query` to a server, with the ACL token
-    /// `caller`, to ask what has changed. `batch` is the server's response. This also records that
-    /// the cached data and the token's cached permissions were up to date at the time in
-    /// `confirmed`.
+    /// The cache is normally updated by streams, but the agent can also ask a server directly what
+    /// has changed. This function applies `batch`, the response to such a `query`, which was sent
+    /// with the ACL token `caller`.
+    ///
+    /// The response also states the token's current permissions. So both the cached data and the
+    /// cached permissions are marked as up to date as of `confirmed`.
     pub fn confirm(
         &mut self,
         confirmed: Confirmation,
@@ -457,9 +459,12 @@ impl Views {
         self.remove_topic(topic);
     }
 
-    /// Removes the cache entries and ACL tokens that nobody has used for `IDLE_MAX`. Also lifts the
-    /// temporary bans on caching (`paused`) that have expired. Call this periodically while a
-    /// server is reachable.
+    /// Removes the cache entries and ACL tokens that nobody has used for `IDLE_MAX`. Data that was
+    /// too large or was refused by a server is not cached for a while, and this function also ends
+    /// those pauses when they are over.
+    ///
+    /// Call this periodically, but not during an outage, when removed data could not be fetched
+    /// again.
     pub fn sweep(&mut self, now: Duration) {
         self.paused.retain(|_, until| now < *until);
         let mut idle = Vec::new();
@@ -478,9 +483,10 @@ impl Views {
 
     /// Returns the parts of the cache that may be written to disk, so that they survive a restart.
     ///
-    /// Each entry is saved with its age, which says how stale it is. Entries that a server is
-    /// currently keeping up to date get the age `live_age`. `wall_ms` is the current time, from
-    /// which `restore` later works out how long the agent was down.
+    /// Each entry is saved with its age, which says how stale it is. An entry that a server is
+    /// keeping up to date is only as fresh as that server's last message, so pass the age of that
+    /// message as `live_age`. `wall_ms` is the current time, from which `restore` later works out
+    /// how long the agent was down.
     pub fn save(&self, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
         saved::save(self, now, wall_ms, live_age)
     }
@@ -508,9 +514,10 @@ impl Views {
         }
     }
 
-    /// Records the cluster and the permissions that a server has reported in `batch` for the ACL
-    /// token `caller`. Data is cached separately for each cluster and set of permissions. So if
-    /// either has changed, the token reads different cache entries from then on.
+    /// Records the *scope* that a server has reported in `batch` for the ACL token `caller`. A
+    /// scope consists of the token's permissions and the cluster's id, which changes if the servers
+    /// are replaced by a new cluster. Data is cached separately for each scope, so a token with a
+    /// new scope reads different cache entries from then on.
     ///
     /// Returns the state of the agent's subscription to that token's permissions, so that the
     /// calling function can mark the permissions as up to date.
@@ -523,9 +530,10 @@ impl Views {
         // those updates. It is outdated if its index is lower than that of the previous update for
         // the same token.
         //
-        // There are two exceptions. If the `epoch` differs, an election, a restore or a recovery
-        // has happened in between, so the indexes cannot be compared. If `rewinds` is true, the
-        // servers may have lost writes, and have gone back to a lower index on purpose.
+        // There are two exceptions, in which the indexes cannot be compared. A different `epoch`
+        // means that an election, a restore or a recovery has happened in between. `rewinds` is
+        // true if the server did not recognize our previous position, and has sent a fresh snapshot
+        // instead.
         let is_outdated_batch = token.position.is_some_and(|current| {
             let is_same_epoch = batch.end.epoch == current.epoch;
             is_same_epoch && batch.end.index < current.index && !batch.rewinds(current)

@@ -24,9 +24,9 @@ pub struct SavedViews {
 #[derive(Debug, Serialize, DeserializePositional)]
 struct SavedToken {
     id: TokenId,
-    /// How far the agent had got in the servers' stream of updates about this ACL token. A
-    /// `Position` also holds a hash of the token's ACL rules, by which the agent finds the cached
-    /// data that was fetched with the same rules.
+    /// How far the agent had got in the servers' stream of updates about this ACL token. It also
+    /// identifies the token's permissions at that point, which decide which cache entries the token
+    /// may read after a restart.
     position: Option<Position>,
     expires_ms: Option<u64>,
     /// The age of the token's cached permissions when this record was written to disk.
@@ -157,8 +157,11 @@ fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
     }
 }
 
-/// Adds an entry that was loaded from disk to `cache`. Skips the entry if it is older than
-/// `age_max`, or if no ACL token in `cache.tokens` may read it.
+/// Adds `saved` to `cache`. It is the cached data of one service or other topic, as loaded from
+/// disk after a restart.
+///
+/// The data is skipped if it is older than `age_max`, or if none of the ACL tokens that were
+/// restored before it may read it.
 fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
     // The key of a cache entry includes its `scope`, which identifies the cluster and the ACL
     // permissions with which the data was read. `SavedView` has no field for the scope. But a

@@ -12,12 +12,13 @@ use tribune_state::feed::{FeedTopic, Position, Scope};
 
 use super::view::{Stream, TopicView};
 
-/// A grace period for ACL tokens when the agent loses its connection to the servers.
+/// How long after a token's permissions were last confirmed the agent may receive new data, and
+/// still serve that data to the token.
 ///
-/// The agent receives cached data on one stream, and changes to a token's permissions on another.
-/// Data that arrives after the token's stream has ended is normally hidden from the token, which
-/// may have been revoked. But the two streams do not break at exactly the same moment. So data that
-/// arrives within this period is still served.
+/// The agent receives data on one stream, and changes to a token's permissions on another. Once the
+/// permissions stream has broken, newer data is hidden from the token, which may have been revoked.
+/// In an outage both streams break, but not at exactly the same moment. Without this short grace
+/// period, a last-moment update would make the cached data unusable for the whole outage.
 const LOSS_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -27,9 +28,8 @@ pub(super) struct Token {
     pub caller: Option<Caller>,
     /// How far the agent has got in the servers' stream of updates about this ACL token.
     ///
-    /// Besides an index, a `Position` holds a hash of the token's ACL rules. The agent caches data
-    /// separately for each such hash, so this token sees only data that was fetched with the same
-    /// rules.
+    /// The value also identifies the token's permissions at that point. The token may read only
+    /// cached data that was fetched with the same permissions.
     pub position: Option<Position>,
     pub expires_ms: Option<u64>,
     /// The state of the agent's subscription to changes of this token's permissions.
@@ -74,9 +74,9 @@ impl Token {
         let Some(changed_at) = view.changed_at else {
             return true;
         };
-        // At this point, we know that the cached data has changed since the agent started. A token
-        // that was loaded from disk (`caller` is `None`) was last verified before that start, and
-        // may have been revoked since. So it must not see the changed data.
+        // The data in `view` has changed since the agent started. The token's secret (`caller`) is
+        // not saved on disk, so a token without one was restored from disk, and was last verified
+        // before the start. It may have been revoked since, so it must not see the changed data.
         let is_from_disk = self.caller.is_none();
         !is_from_disk && changed_at <= self.stream.confirmed.at + LOSS_TIME_MAX
     }

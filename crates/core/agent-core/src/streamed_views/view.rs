@@ -41,8 +41,9 @@ impl Content {
         let body = self.rows.answer(query)?;
         Some(Answer {
             index,
-            // `Answer` has a separate field for the index to report to a non-blocking query. The
-            // agent's cache stores only one index with its data, so both fields get that value.
+            // Servers report a lower index to non-blocking queries of a few kinds, for
+            // compatibility with Consul. The agent's cache does not make that distinction, and
+            // reports the same index to blocking and non-blocking queries.
             index_without_wait: index,
             at: self.at,
             body,
@@ -96,7 +97,7 @@ impl SealedRows {
 /// The moment at which a server last confirmed that data in the agent's cache was current.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Confirmation {
-    /// The time since the agent started.
+    /// When the server confirmed the data, measured from the start of the agent.
     pub at: Duration,
     /// At the time `at`, a server confirmed that the agent's cached data matched its own. That
     /// server may itself have lagged behind the Raft leader by this much, so the cached data may
@@ -143,8 +144,9 @@ impl Stream {
         Some(self.confirmed.age(now))
     }
 
-    /// Returns true if the agent wants to keep receiving cache updates on this stream, and has not
-    /// been turned away by an overloaded server. This can be true while the stream is disconnected.
+    /// Returns true if updates can be expected on this stream. The agent must want them, and no
+    /// server may have refused the stream as too busy since the last update arrived. A stream that
+    /// is merely disconnected still counts.
     pub fn is_followed(self) -> bool {
         self.is_started && !self.is_delayed
     }
@@ -189,11 +191,12 @@ impl TopicView {
     }
 
     /// Applies a batch of changes from a server to the cached data. Returns true if the results of
-    /// queries may have changed.
+    /// queries may have changed. The caller must then set `changed_at`, and assign a new `version`
+    /// from the counter that all cache entries share.
     ///
-    /// The batch must come from the same cluster as the cached data, and have been read with the
-    /// same permissions. No change may be missing between the cached data and the batch.
-    /// If the result is true, the caller must update `self.version` and `self.changed_at`.
+    /// The caller must make sure that the batch comes from the same cluster as the cached data, and
+    /// was read with the same permissions. It must also make sure that no change is missing between
+    /// the two.
     pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
             // `batch` is an update from a server, and is normally ignored unless its index is
@@ -206,10 +209,10 @@ impl TopicView {
             // the server never sends again.
             let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
             if is_rewind {
-                // The servers may have lost writes, and `batch` holds a snapshot that replaces the
-                // cached data. `self.sealed` is a second copy of a service's instances, signed by a
-                // server, which this agent gives to other agents during an outage. Discard that
-                // copy too, because it may include the lost writes.
+                // The servers may have lost writes, for example in a restore, so `batch` holds a
+                // snapshot that replaces the cached data. `self.sealed` is a signed list of a
+                // service's instances, which this agent gives to other agents during an outage.
+                // Discard that list too, because it may include the lost writes.
                 self.sealed = None;
             } else if batch.end.index <= position.index {
                 return false;
@@ -254,9 +257,10 @@ impl TopicView {
     /// Does nothing if the cached instances would fail that verification, because they are from
     /// another index or because ACLs have hidden some of them.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        // `seal` holds a server's hash of all the service's instances at `seal.index`. Our cached
-        // instances match that hash only if they are at the same index, and ACLs have hidden none
-        // of them.
+        // Keep our cached instances together with `seal`, so that other agents can verify them
+        // during an outage. `seal` holds a server's hash of all the service's instances at
+        // `seal.index`. Our instances match that hash only if they are at the same index, and ACLs
+        // have hidden none of them.
         let unfiltered_index = TopicIndex {
             index: seal.index,
             is_filtered: false,
