@@ -200,9 +200,8 @@ impl Gossip {
     }
 
     /// Records that there is no other agent to join. This releases the tasks that wait, through
-    /// `knows_pool`, for a complete list of the gossip pool's members. Despite its name, this
-    /// method is a setter.
-    pub fn is_alone(&self) {
+    /// `knows_pool`, for a complete list of the gossip pool's members.
+    pub fn mark_alone(&self) {
         self.knows_pool.send_replace(true);
     }
 

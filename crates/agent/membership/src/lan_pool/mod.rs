@@ -209,7 +209,7 @@ impl LanPool {
                     let was_listed = others.remove(agent);
                     if was_listed && others.is_empty() && !self.knew_other_agents() {
                         // There is nobody to join, so record that the member list is complete.
-                        gossip.is_alone();
+                        gossip.mark_alone();
                     }
                 }
                 self.record_answer(names);
