@@ -50,7 +50,7 @@ const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
 ///
 /// # Errors
 /// If the leader cannot be reached or refuses the request, returns that error. Returns 504 if the
-/// other agent does not answer in time.
+/// other agent does not answer in time. Also fails if too many such requests are in progress.
 pub async fn ask(
     api: &Api,
     caller: &Caller,

@@ -53,8 +53,8 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         version: VERSION,
         ..UserEvent::default()
     };
-    // Do not return the error for an unknown datacenter yet. Consul first reports any error in the
-    // event's payload or filters, and we keep the same order.
+    // Do not return the error for an unknown datacenter yet. An error in the event's payload or
+    // filters is reported first.
     let datacenter_check = options::own_datacenter(&call.params, &api.config);
     event.payload = Base64(
         call.body

@@ -32,8 +32,8 @@ use tribune_state::{Command, Outcome, query};
 use crate::kv::audited_keys::ChangedKeys;
 use crate::last_contact;
 
-/// The index in the response to a read-only transaction. Consul always reports 1 there instead of
-/// the real index, so Tribune does the same.
+/// The index in the response to a read-only transaction. Consul's recorded responses have 1 there
+/// instead of the real index, so Tribune does the same.
 const READ_ONLY_INDEX: u64 = 1;
 
 /// Handles a transaction request. One with a write goes through the Raft log, and one without is

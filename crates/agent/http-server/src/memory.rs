@@ -165,7 +165,8 @@ struct State {
 }
 
 /// The memory that one HTTP request has reserved, and how fast its client sends or reads data. When
-/// memory runs out, the server frees some by aborting the request with the slowest client.
+/// memory runs out, the server frees some by aborting the request with the slowest client, if that
+/// client is below the minimum speed.
 #[derive(Debug)]
 struct Holding {
     client: IpAddr,

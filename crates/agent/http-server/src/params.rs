@@ -67,8 +67,8 @@ impl Params {
         self.find(name).is_some()
     }
 
-    /// Returns true if a boolean parameter is present and not set to false. For a parameter that
-    /// also exists in Consul's API, use `has` instead, because Consul ignores the value.
+    /// Returns true if a boolean parameter is present and not set to false. For a flag whose value
+    /// Consul ignores, such as `stale`, use `has` instead.
     #[inline]
     pub fn is_on(&self, name: &str) -> bool {
         self.has(name) && !self.is_off(name)

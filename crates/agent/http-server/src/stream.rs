@@ -296,9 +296,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientStream<S> {
             // A successful read of no bytes means that the client has closed its sending side.
             Poll::Ready(Ok(())) if has_read_nothing => self.poll_half_close(context).map(Ok),
             Poll::Ready(Ok(())) => Poll::Ready(self.process_input(buffer, start)),
-            // The client has sent part of some long request headers, for which we have reserved
-            // memory. Close the connection if the client sends the remainder too slowly while other
-            // connections need that memory.
+            // This connection has reserved memory for long request headers, and no input is
+            // available. Close the connection if its client is too slow while other connections
+            // need that memory.
             Poll::Pending if holds_head_memory => self
                 .transfer
                 .poll_gives_way(context)

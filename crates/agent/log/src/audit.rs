@@ -34,8 +34,8 @@ const RESERVED_BYTES: u64 = 1 << 20;
 /// writer checks equally often that the file still exists and has disk space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for lines to be written to an audit log file. It applies at shutdown. It also
-/// applies with `delivery_guarantee = "enforced"`, where each HTTP response is held back until its
-/// request is recorded in the file.
+/// applies with `delivery_guarantee = "enforced"`, where the response to an audited request is held
+/// back until that request is recorded in the file.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The audit log, which writes each line to all of its sinks. It is disabled if it has no sinks.

@@ -213,9 +213,10 @@ async fn follow_pool(
         server.set_consul_quorum(policy.consul_quorum);
 
         // This server may have taken over the address of a Consul server, so Consul's agents may
-        // call it even before it advertises itself. A new cluster is empty, and its leader must
-        // first decide whether to wait for a migration of Consul's data. Refuse the agents' calls
-        // until the leader has decided. Otherwise they could read an empty catalog and KV store.
+        // call it even before it advertises itself. If a new, empty cluster has seen another
+        // cluster's servers, its leader must first decide whether to wait for a migration of their
+        // data. Refuse the agents' calls until the leader has decided. Otherwise they could read an
+        // empty catalog and KV store.
         let is_undecided = other_servers.is_undecided(candidate.mode);
         let answers_calls = policy.answers_consul_agents() && !asks_for_standby && !is_undecided;
         publish(&pool.answers_consul_agents, answers_calls);
@@ -234,8 +235,8 @@ async fn follow_pool(
         // in charge, or the agents would use two clusters at once. Decide whether our list of
         // gossip members is reliable enough to rule that out.
         //
-        // If `mode` is set, a migration has begun, and `mode` itself says which cluster is in
-        // charge. It is then enough that we have received another member's full list at some point
+        // If `mode` is set, a migration has begun, and the decision rests mainly on `mode`. It is
+        // then enough that we have received another member's full list at some point
         // (`is_list_complete`). Without a mode, the member list is our only evidence, so we must
         // have fetched it just now.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
@@ -342,10 +343,10 @@ async fn note_other_servers(
 /// has an id and the leader has had time to see the tags.
 ///
 /// Both tags ask the leader to put a new cluster into standby, where it rejects writes until
-/// Consul's data has been migrated to it. While that request is open, the servers do not advertise
-/// themselves to Consul's agents. But the leader ignores the request in an established cluster that
-/// already holds user data. If the tags stayed, the servers of such a cluster would never advertise
-/// themselves.
+/// Consul's data has been migrated to it. While that request is open, the servers normally do not
+/// advertise themselves to Consul's agents. But the leader ignores the request in an established
+/// cluster that already holds user data. If the tags stayed, the servers of such a cluster might
+/// never advertise themselves.
 ///
 /// Call this only after the server has caught up with the leader.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {

@@ -63,9 +63,9 @@ impl RefusedAgents {
     }
 
     /// Adds an agent to the list of agents with certificate problems, because this server refused
-    /// to renew its certificate. The agent gets off the list once a server signs a new certificate
-    /// for it (`Proof::Signed`). A successful connection is not enough, because the old certificate
-    /// works until it expires.
+    /// to renew its certificate. The problem counts as solved once a server signs a new certificate
+    /// for the agent (`Proof::Signed`). A successful connection is not enough, because the old
+    /// certificate works until it expires.
     pub fn note_unrenewed(&self, address: IpAddr) {
         self.refuse(address, Proof::Signed);
     }

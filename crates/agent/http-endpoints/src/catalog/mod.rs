@@ -280,8 +280,8 @@ pub struct Read<'a, T> {
     /// imitates them. This field affects only the headers.
     pub is_streamed: bool,
     /// The value of the response header `X-Cache`, if any. It imitates Consul: a `?cached` request
-    /// is reported as a hit if the agent has seen the same request before. It does not affect where
-    /// the data comes from.
+    /// is normally reported as a hit if the agent has seen the same request before. It does not
+    /// affect where the data comes from.
     cached: Cached,
     /// True if the response carries the header that reports the effective consistency mode.
     has_mode: bool,
@@ -321,10 +321,10 @@ impl<'a, T: Default> Read<'a, T> {
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {
-            // Choose the `X-Cache` header that Consul would send: a miss for the first such
-            // request, and a hit for any repetition. Consul keeps this endpoint's cache up to date
-            // by streaming, so it reports a hit even if the client's `Cache-Control` asks for
-            // revalidation. `revalidates` is therefore always false here.
+            // Choose the `X-Cache` header: a miss for the first such request, and normally a hit
+            // for a repetition. For `/v1/health/service/`, Consul reports a hit even if the
+            // client's `Cache-Control` asks for revalidation. We do the same for all endpoints that
+            // use this function, so `revalidates` is false.
             let cache_key = (
                 self.spec.filter.map(|model| model.name),
                 &self.query,

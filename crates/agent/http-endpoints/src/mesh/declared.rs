@@ -96,7 +96,9 @@ impl Declarations<'_> {
         memory: &mut AnswerMemory,
     ) -> Result<Declared, HttpError> {
         // `proxy_plan::build` computes a proxy's whole configuration, but only the services that
-        // the proxy calls matter here. Inputs that do not affect those get empty values.
+        // the proxy calls matter here, so most other inputs get empty values. With
+        // `agent_memory_bytes` at 0, the lowest size limit applies, and calls in a configuration
+        // beyond that limit are left out.
         let inputs = PlanInputs {
             entries: self.entries,
             datacenter: self.datacenter,

@@ -64,9 +64,9 @@ impl Entries {
     ) -> BoxFuture<'a, Result<Entries, HttpError>> {
         Box::pin(async move {
             let options = Options::parse(call, &api.config)?;
-            // Consul answers a `?cached` request from a cache, and says in the `X-Cache` header
-            // whether it was a hit. Tribune reads the entries each time, but imitates that header
-            // for compatibility: a repeated request is reported as a hit.
+            // The response to a `?cached` request says in the `X-Cache` header whether it came from
+            // a cache. The header does not affect how the entries are read: a repeated request is
+            // normally just reported as a hit.
             let cached = if options.cached {
                 let revalidates = false;
                 api.caches.reads.note(&(&which, &call.caller), revalidates)

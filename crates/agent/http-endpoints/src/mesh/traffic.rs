@@ -382,8 +382,8 @@ fn group_by_service<'a>(
 }
 
 /// Finds the pairs of a calling and a called service whose calls are failing, and sets `is_tcp` if
-/// the called service speaks plain TCP. The flag is needed only to explain a failure, so all other
-/// pairs are skipped.
+/// the called service is in this datacenter and speaks plain TCP. The flag is needed only to
+/// explain a failure, so all other pairs are skipped.
 fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
     let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {

@@ -52,8 +52,8 @@ pub struct Options {
     /// The name of the Kubernetes cluster. It is stored in the metadata of each registered
     /// instance, so that the sync removes only its own. The default is a hash of the cluster's CA.
     pub cluster: Option<String>,
-    /// A prefix that is added to the name of each Kubernetes service when it is registered in the
-    /// catalog.
+    /// A prefix that is added to the name of a Kubernetes service when it is registered in the
+    /// catalog. It is not added to a name that an annotation sets.
     pub name_prefix: String,
     /// True to add the namespace to a service's name in the catalog.
     pub adds_namespace: bool,
