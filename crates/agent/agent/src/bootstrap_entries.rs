@@ -59,7 +59,8 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
 /// Decodes the entries of the setting `config_entries.bootstrap`, and logs the invalid ones.
 ///
 /// An invalid `service-intentions` entry may have been meant to deny some callers, so skipping it
-/// could leave its service open. It is replaced by an entry that denies all callers.
+/// could leave its service open. If it names a service, it is replaced by an entry that denies all
+/// callers.
 fn decode_entries(values: &[Value]) -> Vec<Entry> {
     let mut entries = Vec::new();
     for (number, value) in values.iter().enumerate() {

@@ -114,7 +114,8 @@ fn retry_while_in_use<T, E: Display>(
 }
 
 /// Returns an error if this agent has replaced a Consul agent too early, while the cluster's
-/// servers still run Consul.
+/// servers still run Consul. If the agent has used Tribune servers before, the error is only
+/// logged.
 ///
 /// The caller runs this in a `select!` and stops the agent as soon as it returns. So if the agent
 /// may keep running, the future stays pending forever.

@@ -17,7 +17,7 @@ use tribune_sorted::SortedMap;
 /// The time between two scans of the configuration files.
 ///
 /// Editors and tools often write files in several steps. So after a scan detects a change, the
-/// reload waits until two consecutive scans give the same result.
+/// reload normally waits until two consecutive scans give the same result.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A change is reported after this many scans even if the files keep changing, because a program

@@ -247,8 +247,8 @@ struct SidecarMemory {
     route_bytes: usize,
     /// The number of bytes that the proxy's latest full configuration needs, while the proxy is
     /// waiting for that memory. It is set when a configuration exceeds the mesh's memory budget, in
-    /// which case the proxy gets only the intentions from it. It becomes `None` once the memory has
-    /// been reserved.
+    /// which case the proxy gets only the intentions from it. `recovers_now` resets it to `None`
+    /// after reserving the memory.
     wanted_bytes: Option<usize>,
 }
 

@@ -41,10 +41,10 @@ fn probes_within(descriptors: Option<u64>) -> ProbesMax {
     let Some(descriptors) = descriptors else {
         return default;
     };
-    // Health checks have three separate limits on concurrent runs, so that slow checks cannot hold
-    // up the others. `quick` is for network checks whose last run took less than a second, `slow`
-    // is for checks that took longer, and `programs` is for checks that start a process. Cap each
-    // limit at a sixteenth of the file descriptors.
+    // Health checks have separate limits on concurrent runs, so that slow checks cannot hold up the
+    // others. `quick` is for network checks whose last run took less than a second, `slow` is for
+    // checks that took longer, and `programs` is for checks that start a process. Cap each limit at
+    // a sixteenth of the file descriptors, or at `PROBES_MIN` if that is more.
     let share = usize::try_from(descriptors / 16)
         .unwrap_or(usize::MAX)
         .max(PROBES_MIN);

@@ -26,10 +26,10 @@ use tribune_state::{Caller, Index, query};
 /// answers. That is longer than gossip takes to reach every agent of a large cluster.
 const TOKEN_REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A restore keeps the ACL tokens that agents use, so it waits until the agents have reported their
-/// tokens to the leader. A leader with an older version of Tribune cannot say whose reports are
-/// missing. The restore then waits for this fixed time instead, which lets an agent that has only
-/// just connected send its report.
+/// A restore normally keeps the ACL tokens that agents use, so it waits until the agents have
+/// reported their tokens to the leader. A leader with an older version of Tribune cannot say whose
+/// reports are missing. The restore then waits for this fixed time instead, which lets an agent
+/// that has only just connected send its report.
 pub(crate) const BLIND_WAIT: Duration = Duration::from_millis(2500);
 
 /// A restore replaces the cluster's ACL tokens with those of a backup, which could lock out agents
@@ -76,8 +76,8 @@ pub(crate) async fn keep(
         ..TokenUse::default()
     };
 
-    // The backup may lack some current tokens, or give them fewer permissions. The restore
-    // preserves such a token if an agent uses it. If there are any such tokens, ask all agents for
+    // The backup may lack some current tokens, or give them fewer permissions. `at_risk` returns
+    // those that the restore keeps only if an agent uses them. If there are any, ask all agents for
     // an up-to-date list of the tokens that they use.
     let tokens_at_risk = at_risk(&current, restored, &usage);
     let mut unreported = Unreported::Agents(Vec::new());
@@ -121,9 +121,9 @@ pub(crate) async fn keep(
 /// Returns true if the restore could lock out an agent that has not reported which ACL tokens it
 /// uses.
 ///
-/// The backup may lack a current token, or give it fewer permissions. The restore protects a token
-/// from that only if some agent has reported using the token. So this looks for a token that would
-/// be removed or weakened, and that no agent has reported.
+/// The backup may lack a current token, or give it fewer permissions. The restore protects some of
+/// these tokens only if an agent has reported using them. If such a token remains unreported, it
+/// could belong to an agent that did not answer.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
     // `at_risk` returns the ACL tokens that the restore would remove or weaken. Take out the tokens
     // that are replicated from the primary datacenter (`usage.copied`), because replication brings
@@ -142,9 +142,9 @@ fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse)
 /// Logs warnings about ACL tokens after a restore. The same facts are in the restore's result, but
 /// not every HTTP client asks for that result.
 ///
-/// A restore keeps the tokens that agents report as in use, so an agent that did not report may
-/// have lost its token. One warning lists those agents. Further warnings name the tokens whose auth
-/// method the restore has removed.
+/// A restore keeps some tokens only if an agent reports them as in use, so an agent that did not
+/// report may have lost its token. One warning lists those agents. Further warnings name tokens
+/// that still work although the restore has removed their auth method.
 pub(crate) fn log_warnings(changes: &TokenChanges) {
     const NAMED_MAX: usize = 20;
     if !changes.unreported_agents.is_empty() {

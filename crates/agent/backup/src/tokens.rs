@@ -20,10 +20,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// sending that list has been failing for a long time, the agent retries at this interval instead
 /// of every `CHECK_INTERVAL`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// A restore replaces the cluster's ACL tokens with those of a backup, but keeps any token that an
-/// agent has reported to the leader as in use. If sending that report fails, the agent retries
-/// every `CHECK_INTERVAL` for this long, so that the leader gets the report soon after an outage
-/// ends. After that, the agent retries every `RETRY_INTERVAL`.
+/// A restore replaces the cluster's ACL tokens with those of a backup, but normally keeps the
+/// tokens that agents have reported to the leader as in use. If sending that report fails, the
+/// agent retries every `CHECK_INTERVAL` for up to this long, so that the leader gets the report
+/// soon after an outage ends. After that, the agent retries every `RETRY_INTERVAL`.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 
 /// Keeps the leader informed of the ACL tokens that this agent uses, so that a restore does not

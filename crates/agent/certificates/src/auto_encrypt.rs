@@ -146,8 +146,8 @@ impl AutoEncrypt {
         while let Err(error) = self.request(early).await {
             if delay > SILENT_DELAY_MAX && logged_reason != error.reason() {
                 // While a cluster starts, it is normal that an agent has to wait for its first
-                // certificate, so log that only as information. Log any other failure as a warning.
-                // That includes every failed renewal, because the current certificate will expire.
+                // certificate, so log that only as information. Other failures are warnings. That
+                // includes a failed renewal, because the current certificate will expire.
                 let awaits_first_certificate =
                     error.is_cluster_not_ready() && self.own.0.borrow().is_none();
                 if awaits_first_certificate {
@@ -287,9 +287,9 @@ impl AutoEncrypt {
 async fn await_due(certificate: &CertificateInfo) {
     let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
     let half_life_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
-    // Always wait a little between two renewals, because a wrong clock could make every new
-    // certificate look due at once. Limit this wait to a quarter of the certificate's lifetime, so
-    // that a short-lived certificate is still renewed in time.
+    // Wait a little before looking at the certificate's dates, because a wrong clock could make
+    // every new certificate look due at once. Limit this wait to a quarter of the certificate's
+    // lifetime, so that a short-lived certificate is still renewed in time.
     sleep(RENEWAL_PAUSE.min(Duration::from_secs(half_life_s / 2))).await;
     let to_ms = |date_s: i64| {
         u64::try_from(date_s)

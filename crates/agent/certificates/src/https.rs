@@ -20,7 +20,7 @@ use super::versions;
 ///
 /// If no certificate file is configured, the listener presents `automatic`, the certificate that
 /// the agent gets from the servers through `auto_encrypt`. Having no certificate at all is not an
-/// error, because a reload may still supply one. Until then every handshake fails, as in Consul.
+/// error, because a reload may still supply one. Until then every handshake fails.
 ///
 /// # Errors
 /// If a file cannot be read, or the files do not match each other.

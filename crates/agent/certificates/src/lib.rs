@@ -49,8 +49,8 @@ impl AgentTls {
     /// unusable files only cause a warning, because the operator may have configured them only for
     /// HTTPS.
     ///
-    /// A server also refuses to replace a working certificate with one that other servers would
-    /// reject.
+    /// A server that requires TLS also refuses to replace a working certificate with one that other
+    /// servers would reject.
     pub fn prepare(&self, config: &RuntimeConfig) -> Result<PreparedTls, Failure> {
         let is_required = config.rpc_tls.is_required(config.role.server);
         let new_tls = match self.load_port_tls(config) {

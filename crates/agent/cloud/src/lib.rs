@@ -48,7 +48,7 @@ pub fn discover<'a>(
 
 /// Returns the environment variables for credentials that an operator may have set for another
 /// program on this machine, without expecting the agent to read them. If the search for agents
-/// fails while any of them is set, `search` tries again without them.
+/// fails while any of them is set, `search` normally tries again without them.
 fn shared_variables(provider: Provider) -> &'static [&'static str] {
     match provider {
         Provider::Aws => &["AWS_DEFAULT_PROFILE", "AWS_ACCESS_KEY", "AWS_SECRET_KEY"],

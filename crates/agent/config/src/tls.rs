@@ -90,7 +90,7 @@ impl GrpcConfig {
         let mut tls = TlsListener::read(settings, "grpc", findings);
         let is_tls_requested =
             settings.is_set("ports.grpc_tls") || settings.is_set("addresses.grpc_tls");
-        // A server opens the gRPC TLS port even if the configuration does not mention it. An
+        // A server may open the gRPC TLS port even if the configuration does not mention it. An
         // operator who requires client certificates for HTTPS would not expect a second port that
         // accepts clients without one. So unless the operator has configured that port or its
         // `verify_incoming`, it takes over the HTTPS requirement.

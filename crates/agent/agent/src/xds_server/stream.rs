@@ -180,8 +180,9 @@ impl Streams {
             // `next_caller` then holds a closure that reads the current default token, which is the
             // token that the client would get if it reconnected.
             next_caller: uses_default.then(|| proxy::default_token(&api)),
-            // A proxy that resumes an earlier stream is already serving traffic. The agent lets
-            // such a proxy reconnect even if it has been deregistered in the meantime.
+            // A proxy that resumes an earlier stream is already serving traffic. If the agent still
+            // remembers such a proxy, it may let it reconnect even though it has been deregistered
+            // in the meantime.
             is_running: first.resumes(),
             // The xDS protocol makes a client acknowledge every configuration (here called a plan),
             // so the agent can expect acknowledgments from this proxy.

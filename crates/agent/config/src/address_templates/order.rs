@@ -97,8 +97,7 @@ fn comparator(key: &str) -> Result<Comparator, AddressError> {
                 .cmp(&a.interface.has_default_route)
         },
         // Private addresses come first. If `a` and `b` are of different IP families, only `a` is
-        // tested for being private. That asymmetry copies go-sockaddr, the library behind Consul's
-        // templates, so that a template selects the same address as in Consul.
+        // tested for being private, and `b` is treated as not private.
         "private" => |a, b| {
             let is_b_private = is_private(b) && is_same_family(a, b);
             is_b_private.cmp(&is_private(a))

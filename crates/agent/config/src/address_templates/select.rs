@@ -19,8 +19,8 @@ type Test = Box<dyn Fn(&InterfaceAddress) -> bool>;
 ///
 /// `values` may list several values, separated by `|`. For the property `flags`, an address matches
 /// if it has all of them. For `network` and `rfc` (the ranges that an RFC such as 1918 reserves),
-/// each value filters the whole list, and the results are concatenated to get the same order as
-/// Consul. An address may then appear twice.
+/// each value filters the whole list, and the results are concatenated. An address may then appear
+/// twice.
 ///
 /// # Errors
 /// If the property or one of the values is unknown.
@@ -47,7 +47,8 @@ pub fn select(
     };
     // For the properties `network` and `rfc`, a value such as `a|b` has been split into one test
     // for `a` and one for `b`. Each test filters the full list of addresses, and the results are
-    // concatenated. So `include` returns the matches of `a` before those of `b`, as Consul does.
+    // concatenated. So `include` returns the matches of `a` before those of `b`, and `exclude`
+    // drops an address only if it matches both.
     let selected = tests
         .iter()
         .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));

@@ -18,8 +18,8 @@ pub struct AuditConfig {
     /// The files that the audit log is written to. The list is empty if audit logging is turned
     /// off.
     pub sinks: Vec<AuditSink>,
-    /// Whether the audit log records every read request, in addition to writes and refused
-    /// requests.
+    /// Whether the audit log also records ordinary read requests. Writes, and reads that return
+    /// secrets, are recorded either way.
     pub has_reads: bool,
 }
 

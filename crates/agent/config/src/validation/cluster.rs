@@ -215,9 +215,9 @@ fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, finding
     let bootstraps_alone = config.dev || config.role.bootstrap || expect == 1;
     let joins_other_server = other_server.is_some_and(|other| other.is_known);
     // Missing TLS files are an error if this server must connect to other servers, which is the
-    // case if it cannot bootstrap a cluster alone. Draw that conclusion only if the agent is really
-    // starting (`is_local`). `tribune validate` may not have been given the flag or file that sets
-    // `bootstrap_expect`, and could reject a correct configuration.
+    // case if it cannot bootstrap a cluster alone. Draw that conclusion only if the agent itself is
+    // loading the configuration (`is_local`). `tribune validate` may not have been given the flag
+    // or file that sets `bootstrap_expect`, and could reject a correct configuration.
     let waits_for_others = host.is_local && !bootstraps_alone;
     // Check that the files for TLS between agents are configured. A missing file is an error if
     // this server has to connect to other servers, and is otherwise only a warning.
@@ -232,8 +232,9 @@ struct OtherServer {
     is_known: bool,
 }
 
-/// Returns an entry of `retry_join` that refers to another machine, which shows that this server is
-/// meant to join others. Host names are examined last, because they need a slow DNS lookup.
+/// Returns an entry of `retry_join` that seems to refer to another machine, which suggests that
+/// this server is meant to join others. Host names are examined last, because they need a slow DNS
+/// lookup.
 fn find_other_server(
     config: &RuntimeConfig,
     settings: &Settings,
