@@ -16,8 +16,9 @@ use crate::service::sidecar_ports::SidecarPorts;
 use crate::settings::Settings;
 use crate::state::State;
 
-/// Validates the services and checks of the configuration files, and returns every error that an
-/// agent with these settings would find. Each error names the faulty definition.
+/// Validates the services and checks of the configuration files, and returns an error for each
+/// definition that an agent with these settings would refuse. Each error names the faulty
+/// definition.
 ///
 /// A check whose service is in no file yields [`RequestError::NotFound`]. That may be a false
 /// alarm, because this function cannot see the services that were registered through the API.

@@ -205,8 +205,8 @@ impl AgentCore {
     }
 
     /// Returns the paths and ports that the mesh proxy of `service` must open for that service's
-    /// health checks. The agent probes those instead of the service, which only the proxy can
-    /// reach.
+    /// health checks. The agent probes those instead of the service, which may be reachable only
+    /// through the proxy.
     pub fn exposed_paths(&self, service: &ServiceId) -> Vec<tribune_api::proxy::ExposePath> {
         let checks = &self.state.checks;
         checks
@@ -317,8 +317,8 @@ impl AgentCore {
     }
 
     /// Carries out a request to the agent, such as the registration of a service. If the request
-    /// fails, the reply is sent at once. If it succeeds, the reply waits until the change is in the
-    /// catalog and on disk.
+    /// fails, the reply is sent at once. If it succeeds, the reply normally waits until the change
+    /// is in the catalog and on disk.
     fn on_request(&mut self, id: RequestId, request: Request) {
         let state = &mut self.state;
         // These two counters show afterwards whether the request has queued anything for the

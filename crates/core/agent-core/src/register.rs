@@ -202,8 +202,8 @@ fn ready_check_in_service(
 /// Validates a check's definition, and works out what the check runs and how often.
 ///
 /// This also applies the agent's settings. A script check is refused if scripts are disabled. An
-/// output size or a deregistration delay outside the agent's limits is changed to the nearest
-/// allowed value.
+/// output size above the agent's maximum is lowered, and a deregistration delay below the agent's
+/// minimum is raised.
 pub(crate) fn plan_in(
     state: &State,
     check: &CheckDefinition,

@@ -49,12 +49,15 @@ pub struct Settings {
     pub seed: [u8; 32],
 }
 
-/// Minimum delays that the agent applies to all health checks: one before a check's first run, and
-/// one before a critical check deregisters its service. Each is zero by default.
+/// Minimum delays that the agent applies to health checks: one before a check's first run, and one
+/// before a critical check deregisters its service. Each is zero by default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckDelays {
-    /// The minimum time from a check's registration to its first run. If the check's interval is
-    /// shorter than this, the interval is the minimum instead.
+    /// The minimum time from a check's registration to its first scheduled run. If the check's
+    /// interval is shorter than this, the interval is the minimum instead.
+    ///
+    /// This does not apply to a check that is defined with only an interval. Such a check runs at
+    /// once, to notice quickly when its service's port accepts connections.
     pub first_run: Duration,
     /// The time for which a check must be critical before its service is removed.
     pub removal: Duration,

@@ -29,8 +29,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long a Raft follower waits for its leader to store pending changes from another datacenter.
 ///
 /// Normally only the leader replicates those changes, and the followers monitor its progress. If
-/// the leader stores nothing for this long, a follower considers it stuck. The follower then tries
-/// to fetch and submit the changes itself, and reports `CopyError::LeaderIdle` if it cannot.
+/// the leader stores nothing for this long, a follower considers it stuck, and normally fetches and
+/// submits the changes itself. If replication is not set up yet, or uses the protocol of older
+/// versions, the follower reports `CopyError::LeaderIdle` instead.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Why replication from another datacenter (the source) is failing.
@@ -618,8 +619,8 @@ impl Follower {
         FollowStep::Store(parts.commands)
     }
 
-    /// The primary datacenter rejects our replication token `id`. Returns true if that is because
-    /// the token was revoked, and false if the primary has merely lost it, for example by restoring
+    /// The primary datacenter rejects our replication token `id`. Returns true if the token counts
+    /// as revoked, and false if the primary seems to have merely lost it, for example by restoring
     /// an old snapshot.
     ///
     /// `source_status` lists the writes that the primary has applied. If they include the creation

@@ -14,8 +14,8 @@ use crate::context::command;
 
 /// The approximate size limit of one log entry. A single row that is larger gets its own entry.
 const PART_BYTES: usize = 256 << 10;
-/// Changes that are replicated from another datacenter take effect atomically, up to this size. A
-/// larger set of changes is applied in several steps.
+/// Changes that are replicated from another datacenter take effect atomically, up to this size and
+/// up to `PUSH_KEYS_MAX` rows. A larger set of changes is applied in several steps.
 ///
 /// The limit is twice that for one atomic write of many keys (`PUSH_BYTES_MAX`), so that such a
 /// write stays atomic when it is replicated. The factor is needed because `PUSH_BYTES_MAX` counts

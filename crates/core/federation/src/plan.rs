@@ -161,14 +161,15 @@ impl CopyPlan {
         self.skips_writes |= self.rows.len() < count_before;
     }
 
-    /// Handles replicated ACL rows that have the same name or secret as a different local row.
-    /// Names and secrets must be unique, so the two rows cannot both stay as they are.
+    /// Handles replicated ACL rows that have the same name or secret as a different local row,
+    /// which replication would otherwise keep. Names and secrets must be unique, so the two rows
+    /// cannot both stay as they are.
     ///
-    /// A local policy or role is renamed rather than deleted. Tokens link to it by id, so they keep
-    /// its rules, including deny rules.
+    /// Such a local policy or role is renamed rather than deleted. Tokens link to it by id, so they
+    /// keep its rules, including deny rules.
     ///
-    /// A local token is replaced by the replicated token with the same secret. Its clients keep
-    /// working, with the permissions of the replicated token, so the operator is not asked to
+    /// Such a local token is replaced by the replicated token with the same secret. Its clients
+    /// keep working, with the permissions of the replicated token, so the operator is not asked to
     /// resolve a conflict.
     fn rename_displaced_rows(&mut self, context: ServerContext<'_>) {
         let mut displaced_rows = Vec::new();
@@ -604,9 +605,9 @@ impl Planner<'_> {
             // Make our row match the source datacenter's. That may discard a local edit, so also
             // save our old row in a conflict record for the operator to review.
             Verdict::Overrule => self.follow(id, copy, source_row, copy.cloned()),
-            // Only this datacenter has the token, for example because we issued it while we were
-            // the primary. The current primary has deleted the auth method that issued the token,
-            // which revokes all of the method's tokens. So delete this one too.
+            // We have this token, but the primary datacenter does not. The primary has deleted the
+            // auth method that issued the token, which revokes the method's tokens. So delete this
+            // one too.
             Verdict::Keep if source_row.is_none() && self.deleted_method_tokens.contains(id) => {
                 self.follow(id, copy, None, unreported.cloned());
             }
@@ -687,8 +688,7 @@ impl Planner<'_> {
             // primary's `initial_management` token should be valid, so a secondary deletes its own
             // during its first replication.
             //
-            // After that, a token with the same secret can only have come from a primary, and is
-            // treated like any other replicated row.
+            // After that, a token with the same secret is treated like any other replicated row.
             let is_first_copy =
                 !context.was_primary() && !context.view.copies().has_learned(&CopyScope::Access);
             return is_first_copy

@@ -55,7 +55,7 @@ pub(crate) struct Check {
     pub is_last_chance: bool,
     /// True if a configuration file declares the check. Its definition is then not saved to disk.
     pub is_declared: bool,
-    /// A service that only its mesh proxy can reach is health-checked through that proxy. In that
+    /// With `proxy.expose.checks`, a service is health-checked through its mesh proxy. In that
     /// case, this is the listener that the proxy opens for this check, and that the agent probes
     /// instead of the service.
     pub listener: Option<Listener>,
@@ -74,7 +74,8 @@ pub(crate) struct PersistedCheck {
     /// True for the check that puts its service or node into maintenance.
     pub maintenance: bool,
     /// The ACL token with which the check is written to the catalog. `Caller::Anonymous` means that
-    /// the check has no token of its own, and uses the token of its service.
+    /// the check has no token of its own. It then uses the token of its service, or else one from
+    /// the agent's configuration.
     #[serde(default, skip_serializing_if = "Caller::is_anonymous")]
     pub token: Caller,
 }

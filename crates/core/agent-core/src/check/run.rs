@@ -37,8 +37,9 @@ const START_STEP: Duration = Duration::from_millis(250);
 /// The gap between `FIRST_RUN_WAIT_MIN` and this value is wide enough to spread out the first runs
 /// of ten thousand checks.
 const FIRST_RUN_WAIT_MAX: Duration = Duration::from_secs(8);
-/// A new check first runs at a random time within its interval. Since an interval may be hours
-/// long, the wait is capped at a random value between this constant and `FIRST_RUN_WAIT_MAX`.
+/// A new check normally first runs at a random time within its interval. Since an interval may be
+/// hours long, that time is capped at a random value between this constant and
+/// `FIRST_RUN_WAIT_MAX`.
 ///
 /// The cap is no lower because applications often register before they listen. A run that came too
 /// early would fail, and leave the check critical until its next run.
@@ -471,8 +472,8 @@ pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, outp
 /// one run. `status` is the check's status after applying the thresholds for consecutive successes
 /// and failures.
 ///
-/// If `status` changes too often, the check counts as flapping. Clients then see no improvement
-/// until it has been stable for a while.
+/// If flap damping is enabled and `status` changes too often, the check counts as flapping. Clients
+/// then see no improvement until it has been stable for a while.
 fn on_judged(
     state: &mut State,
     id: &CheckId,
@@ -587,9 +588,10 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
         return;
     }
 
-    // A check's first result is logged further down if it is a failure, even if the status does not
-    // change. The caller has already counted the current result, so a count of 1 means that it is
-    // the first. Alias checks are excluded, because they only copy the results of other checks.
+    // A check's first result is logged further down if it is not passing, even if only the output
+    // changes. The caller has already counted the current result, so a count of 1 means that it is
+    // the first. Aliases of local services are excluded, because they only copy the results of this
+    // agent's other checks.
     let is_first_own_result =
         check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
     let row = Arc::make_mut(&mut check.row);

@@ -30,7 +30,8 @@ pub(crate) struct Aliases {
     /// Alias checks, by the service that they follow.
     pub of: SortedSet<(ServiceId, CheckId)>,
     /// The services whose health may have changed, so that the alias checks that mirror them must
-    /// be recomputed. The empty id stands for the node, whose health affects every alias check.
+    /// be recomputed. The empty id stands for the node, whose health affects the alias checks of
+    /// all its services.
     pub due: SortedSet<ServiceId>,
 }
 

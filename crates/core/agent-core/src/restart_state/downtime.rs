@@ -158,6 +158,7 @@ pub const HEARTBEAT_FILE: &str = "heartbeat";
 /// that time to compute how long the agent was stopped, and may overestimate it by this much.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// If the agent was stopped for at most this long, it restores all the check results that it had
-/// saved. The time is enough to restart or upgrade the agent.
+/// If the agent was stopped for at most this long, and the machine has not rebooted, the agent
+/// restores the check results that it had saved. The time is enough to restart or upgrade the
+/// agent.
 const BRIEF_DOWNTIME_MAX: Duration = Duration::from_secs(60);

@@ -203,8 +203,8 @@ fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> Persiste
         is_new: _,
     } = check;
     // Tribune saves whether a check was nested in its service's definition, because the HTTP API
-    // shows nested checks slightly differently. Consul does not record that, so infer it from the
-    // id: nested checks get ids that begin with `service:` and the service's id.
+    // shows nested checks slightly differently. Consul does not record that, so guess it from the
+    // id: by default, nested checks get ids that begin with `service:` and the service's id.
     let within_service = definition
         .check_id
         .starts_with(&format!("service:{service}"));

@@ -37,10 +37,10 @@ use crate::timers::timer_queue::Timer;
 pub(crate) enum Line {
     /// The first line of the file, which gives the version of its format.
     Registrations(u32),
-    /// A marker at the start of each batch of appended lines. The number is the marker's own byte
-    /// offset, and all bytes before it were already synced to disk. When the agent loads the file,
-    /// it thus knows that damage before a marker is real corruption, and not just an interrupted
-    /// write.
+    /// A marker at the start of each batch of appended lines, and at the end of a rewritten file.
+    /// The number is the marker's own byte offset, and all bytes before it were written completely.
+    /// When the agent loads the file, it thus knows that damage before a marker is real corruption,
+    /// and not just an interrupted write.
     Saved(usize),
     Service(Box<PersistedService>),
     /// A service was deregistered.

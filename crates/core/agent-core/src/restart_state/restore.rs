@@ -87,10 +87,10 @@ fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
     }
     let service = state.services.get(&persisted.service);
     if service.is_none() && !persisted.service.is_empty() {
-        // Do not restore this check, because its service is gone. Either the service was removed
-        // from the configuration files, or a power cut interrupted the service's deregistration.
-        // Also drop the check's saved status, or a later check with the same id would start with
-        // that status.
+        // Do not restore this check, because its service is gone. For example, the service was
+        // removed from the configuration files, or a power cut interrupted the service's
+        // deregistration. Also drop the check's saved status, or a later check with the same id
+        // would start with that status.
         state.journal.restored.remove(&id);
         return;
     }
