@@ -95,8 +95,8 @@ pub fn route(
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
         write if write.is_global(context.view.acl()) => Route::Primary,
         // Writes of global objects were routed above, so this creates a token that is local to this
-        // datacenter. As in Consul, a secondary allows local tokens only if
-        // `acl.enable_token_replication` is on. `lacks_tokens` is true if that setting is off.
+        // datacenter. A secondary allows local tokens only if `acl.enable_token_replication` is on.
+        // `lacks_tokens` is true if that setting is off.
         AclCommand::Create(row) if row.token().is_some() && context.lacks_tokens() => {
             refuse("Local tokens are disabled: set acl.enable_token_replication".to_owned())
         }

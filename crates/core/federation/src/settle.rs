@@ -192,7 +192,7 @@ pub fn check_links(
 ///
 /// Returns the ones that differ between the two datacenters and are not in `chosen`, each as
 /// `kind/name`. The policies of roles are searched too. The operator must add these to the request,
-/// or the row would grant different permissions in the primary than it does here.
+/// or the row could grant different permissions in the primary than it does here.
 fn unchosen_links(
     context: ServerContext<'_>,
     grants: &[Grant],
@@ -296,9 +296,9 @@ fn has_row_from_era(
 /// undo a newer change.
 ///
 /// # Errors
-/// Fails if `source` once received our version of an object by replication. That can happen if
-/// `source` was a secondary before it was promoted to primary. Since the object differs in `source`
-/// today, somebody must have changed or deleted it there afterwards.
+/// Fails if `source` once received our version of an object by replication, and has changed or
+/// deleted the object since. That can happen if `source` was a secondary before it was promoted to
+/// primary.
 pub fn check_source(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -336,11 +336,11 @@ pub fn check_source(
 
 /// An operator wants to resolve replication conflicts by resetting the ACL rows in `chosen` to the
 /// primary datacenter's state. That deletes the policies and roles in `chosen` that the primary
-/// lacks. Checks that no remaining token or role links to one of them. Only rows that differ from
-/// the primary's can have such a link, so only those are searched.
+/// lacks. Checks that no token or role whose conflict stays unresolved links to one of them. Rows
+/// without a conflict, such as local tokens, are not searched.
 ///
 /// # Errors
-/// Fails if a remaining row links to a policy or role that would be deleted.
+/// Fails if a row whose conflict stays unresolved links to a policy or role that would be deleted.
 pub fn check_users(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,

@@ -212,8 +212,8 @@ pub(crate) fn rank(claim: &Claim) -> (u64, &str) {
 
 /// Returns true if `claim`, the announcement of a new primary, comes from a datacenter that knows
 /// the secret of a privileged ACL token. The announcement contains hashes of secrets. We look among
-/// them for the hash of our replication token, or of any token with `acl:write` that we have
-/// stored. If ACLs are disabled, every announcement is accepted.
+/// them for the hash of our replication token, or of a stored token with `acl:write` other than the
+/// anonymous token. If ACLs are disabled, no proof is needed.
 fn proves_a_secret(context: ServerContext<'_>, claim: &Claim) -> bool {
     if !context.settings.has_acl || has_proof(claim, context.settings.replication_token.expose()) {
         return true;

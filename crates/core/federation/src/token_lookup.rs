@@ -96,9 +96,9 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
 
     // A client has presented a token that we do not have, so we fetched it from the primary
     // datacenter. The check above has shown that replication is not simply late in delivering the
-    // token. So if this datacenter replicates all tokens, replication must have removed this one.
-    // For example, the token may have been revoked just after the primary answered us. Do not bring
-    // it back.
+    // token. So if this datacenter replicates all tokens, replication has skipped or removed this
+    // one. For example, the token may have been revoked just after the primary answered us. Do not
+    // bring it back.
     let replicates_all_tokens = !stream.settings.lacks_tokens;
     if replicates_all_tokens || is_id_in_use(context, &id) {
         return Lookup::Done;

@@ -327,8 +327,8 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
     merge(state, request, Topic::Liveness)?;
     // Another node has sent us its member list. We count as having joined the pool only if that
     // list has more nodes than just the sender. A sender that knows nobody else has probably just
-    // started, and may be joining other nodes at this moment. As long as we have not joined, any
-    // UDP packet from it makes us ask for its member list again.
+    // started, and may be joining other nodes at this moment. As long as we have not joined, a UDP
+    // packet from it normally makes us ask for its member list again.
     if request.nodes.len() > 1 && partner_of(state, request).is_some() {
         mark_joined(state);
     }
@@ -558,9 +558,9 @@ fn partner_of(state: &State, sent: &PushPull<'_>) -> Option<NodeName> {
     if lists_only_this_node {
         return None;
     }
-    // Tribune puts the sender first in the member list of a push/pull message. Consul need not, so
-    // we may get the name of another member instead. The name is used only to report which nodes a
-    // join has reached.
+    // Tribune puts the sender first in the member list of a push/pull message. Other programs need
+    // not, so we may get the name of another member instead. The name ends up in the list of nodes
+    // that a join has reached.
     sent.nodes.first().map(|entry| entry.node.node.into())
 }
 

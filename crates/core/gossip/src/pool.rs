@@ -287,9 +287,9 @@ fn on_timer(state: &mut State, timer: Timer) {
 
 fn on_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) {
     match read_packet(state, from, bytes) {
-        // We have received a valid packet, although we have not joined the pool yet. This happens
-        // after we restart, because the other members still know our address. Use the chance to
-        // rejoin, by asking the packet's sender for its member list.
+        // We have received a valid packet, although we have not joined the pool yet. This typically
+        // happens after we restart, because the other members still know our address. Use the
+        // chance to rejoin, by asking the packet's sender for its member list.
         Ok(()) if exchanges::needs_pool(state) => exchanges::reconnect(state, from),
         Ok(()) => {}
         Err(error) => state.notice(Notice::Refused { from, error }),

@@ -29,7 +29,7 @@ impl Suspicion {
     /// Starts a suspicion that the node `from` has raised, in a pool of `nodes` nodes.
     pub fn new(now: Duration, from: &str, nodes: usize, timing: &Timing) -> Self {
         // `confirmations_max` is how many other nodes must confirm the suspicion to reduce its
-        // timeout to the minimum. As in memberlist, it is two less than the setting
+        // timeout to the minimum. It has no setting of its own, and is two less than the setting
         // `suspicion_mult`.
         let confirmations_max =
             usize::try_from(timing.suspicion_mult.saturating_sub(2)).unwrap_or_default();

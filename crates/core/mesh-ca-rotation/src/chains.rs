@@ -164,10 +164,9 @@ pub fn reusable_chain(
     primary_trust: &Trust,
     is_awaited: bool,
 ) -> Option<Vec<String>> {
-    // Every datacenter has one CA private key, which is stored with a self-signed root
-    // (`own_root`). A secondary's intermediate is a second certificate for that same key, signed by
-    // the primary. So we can sign with the stored intermediate only if it belongs to our current
-    // key.
+    // This datacenter's current CA private key is stored with its own active root (`own_root`). A
+    // secondary's intermediate is a second certificate for that same key, signed by the primary. So
+    // we can sign with the stored intermediate only if it belongs to our current key.
     let own_root = context.view.connect().active()?;
     let primary_root = primary_trust.active()?;
     let chain = signing_chain(context);

@@ -106,7 +106,7 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
 
 /// The CA keeps a list of all other datacenters in the Raft state, so that it does not retire a
 /// root that one of them may still need. A task on the leader adds each datacenter of the WAN pool
-/// to that list, where it stays until an operator removes it.
+/// to that list, where it normally stays until an operator removes it.
 ///
 /// This is the state of that task. It lives only in memory, and starts empty after an election.
 #[derive(Debug, Default)]
@@ -126,7 +126,7 @@ impl Enrollment {
     /// list.
     ///
     /// A failed datacenter is added too, because it may come back. But one that an operator has
-    /// removed from the list is added again only if it is alive.
+    /// removed from the list since this leader was elected is added again only if it is alive.
     pub fn step(&mut self, context: CaContext<'_>, wan: &WanDatacenters) -> Vec<Command> {
         if !context.has_ledger() || !context.has_mesh {
             return Vec::new();

@@ -21,8 +21,8 @@ use crate::{CaContext, chains, change_ledger};
 
 /// The Raft state stores how much longer each CA root must stay trusted. It stores no deadline,
 /// because a wrong wall clock could end that early. The leader measures the time that passes, and
-/// subtracts it at least this often. A new leader starts measuring afresh, so an election prolongs
-/// the countdown by at most this much.
+/// subtracts it in steps of at most this size. A new leader starts measuring afresh, so an election
+/// loses at most this much measured time.
 const STEP_MS_MAX: u64 = 3_600_000;
 /// The Raft state stores how much longer each replaced CA root must stay trusted, and the leader
 /// counts that time down with occasional writes. Each write normally subtracts only a fraction of

@@ -61,9 +61,9 @@ pub struct Reservation {
     holder: Holder,
     bytes: usize,
     /// The largest size that this reservation has had while the memory budget still had plenty of
-    /// room. Once the budget is nearly full, the reservation may grow to at most twice this size.
-    /// That leaves room for ordinary updates, but keeps one proxy or client from taking all the
-    /// remaining memory.
+    /// room. Once the budget is nearly full, the reservation may normally grow to at most twice
+    /// this size. That leaves room for ordinary updates, but keeps one proxy or client from taking
+    /// all the remaining memory.
     granted_bytes: usize,
     /// The bytes that did not fit into the memory budget, and were taken from the spare pool, a
     /// small emergency reserve on top of the budget. They are not included in `bytes`.
@@ -104,7 +104,8 @@ impl Reservation {
     /// A reservation grows freely until the shared budget is 70 to 90 percent full, depending on
     /// its `Holder`. The remaining memory is kept so that proxies and clients that are already
     /// connected can get updates. So above the threshold, a reservation may grow only to twice the
-    /// largest size that it had below the threshold.
+    /// largest size that it had below the threshold. Proxies and connections can get a little more
+    /// from an emergency reserve on top of the budget.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
@@ -171,7 +172,7 @@ impl Reservation {
             // that are already connected can get updates. `granted_bytes` is the largest size that
             // this reservation had before memory became scarce. Allow up to twice that size, which
             // leaves room for an update, but keeps one reservation from growing without bound. A
-            // new reservation gets nothing, because its `granted_bytes` is zero.
+            // new reservation gets none of this memory, because its `granted_bytes` is zero.
             let may_use_headroom = bytes / 2 <= self.granted_bytes;
             let has_room = may_use_headroom && budget.take(growth_bytes, budget.bytes_max);
             if !has_room {

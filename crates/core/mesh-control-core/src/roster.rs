@@ -80,8 +80,8 @@ struct Member {
     was_outdated: bool,
     /// A running proxy may reconnect with a revoked ACL token, as long as the agent remembers that
     /// the proxy has used that token. For each token hash, this is when the proxy's last connection
-    /// with that token ended. The agent remembers the token for at least `ABSENCE_S_MAX` after that
-    /// time.
+    /// with that token ended. The agent normally remembers the token for at least `ABSENCE_S_MAX`
+    /// after that time.
     token_disconnected_at_s: SortedMap<[u8; 32], u64>,
 }
 
@@ -436,10 +436,11 @@ impl Roster {
         }
     }
 
-    /// Forgets the disconnected proxies that are not expected to come back. That is the case once a
-    /// proxy has been away for a long time, and has either been deregistered or has no valid
-    /// certificate left. Also drops old records of connection attempts that were refused because of
-    /// their token.
+    /// Forgets the disconnected proxies that are not expected to come back. Once the short grace
+    /// period for reconnecting is over, a proxy is forgotten if the agent remembers no token with
+    /// which it obtained a certificate. It is also forgotten if it is deregistered and has been
+    /// away for a long time. Also drops old records of connection attempts that were refused
+    /// because of their token.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
         self.refused_at_s
             .retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);

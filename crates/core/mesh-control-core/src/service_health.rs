@@ -85,9 +85,9 @@ impl FailoverRank {
 /// callers avoid a healthy sidecar in front of a failing application. The instance's load-balancing
 /// weights are copied too, unless the sidecar has its own.
 ///
-/// If a sidecar's service instance is missing from `instances`, the sidecar is marked to get calls
-/// only as a last resort. It is not excluded, because the application may be fine and the sidecar's
-/// `DestinationServiceID` merely mistyped.
+/// If the instance that a sidecar names in `DestinationServiceID` is missing from `instances`, the
+/// sidecar is marked to get calls only as a last resort. It is not excluded, because the
+/// application may be fine and the id merely mistyped.
 pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServiceNode]) {
     let mut by_id = SortedMap::new();
     let mut by_port = SortedMap::new();

@@ -21,8 +21,9 @@ use crate::{Effect, FailoverRank};
 /// The fixed memory cost of a subscription's task and its blocking query. The query's result is
 /// counted separately.
 const SUBSCRIPTION_BYTES: usize = 6 << 10;
-/// To estimate how much of the memory budget a subscription uses, the size of its query result is
-/// multiplied by this number. That allows for the copies that are queued for sending to the proxy.
+/// To estimate how much of the memory budget a subscription uses, the size of a query result such
+/// as a certificate or a list of instances is multiplied by this number. That allows for the copies
+/// that are queued for sending to the proxy.
 const READING_COPIES: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,8 +81,8 @@ pub enum Reading {
         /// This says how far back that target belongs in the failover order, given their health.
         rank: FailoverRank,
         /// False if the instances' datacenter has no leader. Its catalog then cannot record that an
-        /// instance has failed, so the list may be outdated. If that lasts, the proxy is told to
-        /// prefer its other failover targets.
+        /// instance has failed, so the list may be outdated. If that lasts in a datacenter other
+        /// than the agent's own, the proxy is told to prefer its other failover targets.
         has_leader: bool,
     },
 }

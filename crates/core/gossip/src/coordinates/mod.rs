@@ -184,7 +184,7 @@ fn is_plausible(coordinate: &Coordinate) -> bool {
 
 /// The largest fraction of a prediction error that a single measurement corrects.
 const CORRECTION_RATE: f64 = 0.25;
-/// Each node corrects its estimates of round-trip times by the average error of its recent
+/// Each node corrects its estimates of round-trip times based on the average error of its recent
 /// estimates. This is the number of measurements in that average.
 const RESIDUALS: usize = 20;
 /// The smallest meaningful distance, in seconds. Anything shorter is noise.
