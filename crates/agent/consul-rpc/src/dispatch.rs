@@ -193,9 +193,10 @@ async fn decode_and_run(
     } else {
         (&context.home.budgets.bodies, BODY_BYTES_FREE)
     };
-    // The raw bytes of the call's arguments have already been charged to a memory budget. The lists
-    // and maps decoded from them take another `items_bytes`. Amounts up to `bytes_free` are too
-    // small to track. Charge a larger amount to the budget until the reply is ready.
+    // If the raw bytes of the call's arguments are large, they have already been charged to a
+    // memory budget. The lists and maps decoded from them take another `items_bytes`. Amounts up to
+    // `bytes_free` are too small to track. Charge a larger amount to the budget until the reply is
+    // ready.
     let _reservation = if items_bytes > bytes_free {
         Some(count_arguments(budget, context.peer.address, items_bytes)?)
     } else {

@@ -52,7 +52,7 @@ pub enum RpcError {
     #[error("msgpack error: {0}")]
     Codec(#[from] CodecError),
     /// A Consul agent has asked for a TLS certificate for its node, and the server has refused to
-    /// sign one. Retrying does not help until an operator fixes the cause, for example by enabling
+    /// sign one. Normally an operator must fix the cause, for example by enabling
     /// `auto_encrypt.allow_tls` or by giving the agent a valid ACL token.
     #[error("{0}")]
     Uncertified(String),

@@ -31,9 +31,9 @@ const EXACT_RULES_MAX: usize = 256;
 #[serde(rename_all = "PascalCase")]
 struct RulesReply {
     e_tag: String,
-    /// The base policy that the Consul agent applies when no rule in `policy` matches. `policy` has
-    /// rules for everything except the management of ACLs, for which the legacy format has no rule.
-    /// So this is `manage` if the token may manage ACLs, and `deny` otherwise.
+    /// The base policy that the Consul agent applies when no rule in `policy` matches. `policy`
+    /// covers every name of each resource that the legacy format knows. That format has no rule for
+    /// managing ACLs, so this is `manage` if the token may manage ACLs, and `deny` otherwise.
     parent: &'static str,
     policy: LegacyPolicy,
     #[serde(rename = "TTL")]

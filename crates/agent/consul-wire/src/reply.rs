@@ -82,7 +82,8 @@ impl Reply {
         })
     }
 
-    /// Wraps this reply in one MessagePack string, as Consul's `ConfigEntry.*` methods require.
+    /// Wraps this reply in one MessagePack string, as some of Consul's `ConfigEntry.*` methods
+    /// require.
     ///
     /// `before` holds any encoded values that must precede the reply inside that string. For
     /// example, `ConfigEntry.List` first sends the number of entries and their kind.

@@ -221,11 +221,11 @@ impl Block {
             if let Some(error) = self.inputs.error(&used_services) {
                 // The template uses a service whose instances could not be read.
                 //
-                // If the agent refused the read, retrying will not help. In that case, return
-                // `keys.version`, which identifies the current state of the KV keys, so that the
-                // sync status marks that state as failed. Any other error is temporary. It is
-                // returned with `None`, so that the status shows the error but marks nothing as
-                // failed.
+                // If `is_refusal` is set, for example because ACLs forbid the read, a retry is
+                // unlikely to help. In that case, return `keys.version`, which identifies the
+                // current state of the KV keys, so that the sync status marks that state as failed.
+                // Any other error is treated as temporary. It is returned with `None`, so that the
+                // status shows the error but marks nothing as failed.
                 let failed_version = error.is_refusal.then_some(keys.version);
                 return Err((failed_version, error.text.clone().into()));
             }

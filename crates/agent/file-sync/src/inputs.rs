@@ -357,7 +357,7 @@ impl Reader {
 
         // Find out whether any of the keys that we have just read came from a restored backup. If
         // so, the backup covered our KV prefix. A synced key that is missing after the restore is
-        // then assumed to have been deleted on purpose, and not lost.
+        // then normally assumed to have been deleted on purpose, and not lost.
         //
         // A key came from a backup if it was created before `start_index`, the index of the
         // cluster's last restore. The range below is empty if the cluster was never restored

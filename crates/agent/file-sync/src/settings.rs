@@ -13,7 +13,7 @@ use tribune_state::Secret;
 use crate::commands::{UnknownSignal, signal_named};
 
 /// The maximum length of the destination path and of the KV prefix in a `sync` block. Both are part
-/// of the sync status that the agent sends to the leader, and that status has a size limit.
+/// of the sync status that the agent sends to the leader.
 const NAME_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]

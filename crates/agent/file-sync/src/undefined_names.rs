@@ -32,9 +32,9 @@ enum Depth {
     /// names an attribute, as in `join(",", "port")`, every item must have that attribute. This is
     /// for the filter `join`, which puts all of those values into its output.
     EachItem(AttributePosition),
-    /// Rendering fails if no item of the list has the attribute that the template names, because
-    /// that name is probably a typo. This is for filters such as `sort(attribute="port")`, where
-    /// some items may lack the attribute.
+    /// Rendering fails if the list has items, but none with the attribute that the template names,
+    /// because that name is probably a typo. Passing `default=` turns this check off. This is for
+    /// filters such as `sort(attribute="port")`, where some items may lack the attribute.
     AnyItem(AttributePosition),
     /// Allows a template to name an attribute that no item of the list has. That is normal for
     /// filters such as `selectattr("zone")`.

@@ -81,11 +81,11 @@ impl Backend<'_> {
         };
         // The load balancer connects to sidecars, but must respect the health of the service
         // instances behind them. `join_instances` copies each instance's health to its sidecar. It
-        // also marks any sidecar whose instance is missing from `answers.instances`, so that the
-        // balancer uses it only as a last resort.
+        // also marks a sidecar whose `DestinationServiceID` is missing from `answers.instances`, so
+        // that the balancer uses it only as a last resort.
         //
         // Skip this if `answers.instances` is empty. The instances may not have been read yet, and
-        // every sidecar would get that mark.
+        // healthy sidecars would get that mark.
         if !answers.instances.is_empty() {
             join_instances(&mut endpoints, &answers.instances);
         }

@@ -169,8 +169,8 @@ impl Observer {
         }
         // `report.obstacle` tells the operator why a request for this URL would fail. If the URL's
         // route would come from service tags, and the load balancer has not read the catalog yet, a
-        // real request would get a 503 before any other problem mattered. So in that case,
-        // overwrite `report.obstacle` with this reason.
+        // real request would wait a limited time for that read, and get a 503 if it does not
+        // finish. So in that case, overwrite `report.obstacle` with this reason.
         let depends_on_tags = match matched_route {
             Some(route) => !matches!(route.origin, Origin::Settings { .. }),
             None => explanation.outcome == Outcome::NoRoute,

@@ -22,8 +22,8 @@ use super::{Changes, Folder, FolderError, RESERVED, check_names};
 /// this many bytes of that prefix.
 const PREFIX_BYTES_SHOWN: usize = 200;
 /// When a synced file is deleted, its mode and owner are remembered, so that it gets them back if
-/// it is created again. This limits the number of remembered files. It is enough for all the files
-/// that a single bulk write to the KV store can delete.
+/// it is created again. This limits the number of remembered files. It equals the maximum number of
+/// keys in one push (an atomic write of many KV keys).
 const PRIVATE_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -291,8 +291,8 @@ impl<'a, N: Names> Spellings<'a, N> {
             entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
         };
         // `part` is the file name that we are looking up. Find out whether `directory` contains
-        // that very name, or only one that differs in case or accents and so belongs to another KV
-        // key.
+        // that very name, or only one that differs in case or Unicode normalisation and so belongs
+        // to another KV key.
         //
         // Comparing with `part` is not enough, because the file system may alter a name when
         // storing it. So compare with `stored`, the name that the file system gave to a test file
@@ -309,8 +309,8 @@ impl<'a, N: Names> Spellings<'a, N> {
         match candidates.find(|entry| names.exists(&join(&alone, entry))) {
             Some(other) => Ok(Found::OtherSpelling(join(directory, other))),
             // The path exists, but the file system equates its name with no entry of our directory
-            // listing. So the file was created after we listed the directory. Report that we know
-            // of no conflicting name.
+            // listing. The file may have been created after we listed the directory. Report that we
+            // know of no conflicting name.
             None => Ok(Found::OwnOrAbsent(path.to_owned())),
         }
     }

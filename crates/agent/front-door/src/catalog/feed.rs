@@ -75,9 +75,9 @@ impl CatalogFeed {
             self.events.rewind();
             self.has_snapshot = false;
         }
-        // Status 500 may mean that the cluster has no leader. If we have not received the catalog
-        // at all yet, try a stale read next, because an outdated catalog is better than none. If
-        // the stale read fails too, go back to a normal read, because a leader may have been
+        // Status 500 may mean that the cluster has no leader. If we have no snapshot of the catalog
+        // to resume from, try a stale read next, because an outdated catalog is better than none.
+        // If the stale read fails too, go back to a normal read, because a leader may have been
         // elected in the meantime.
         let may_lack_leader = error.status() == Some(500);
         let was_stale = self.is_stale;

@@ -240,8 +240,8 @@ async fn services_of_node(context: Context, request: CatalogRequest) -> Result<R
         let Some((node, services)) = found else {
             return field("NodeServices", &NodeServiceList::default());
         };
-        // Match Consul's replies: a node without services has nil as its list, but a filter that
-        // matches no service yields an empty list.
+        // As in Consul's replies, a node without services has nil as its list. If the call has a
+        // filter, an empty list is sent instead.
         let is_nil = services.is_empty() && !is_filtered;
         let converted = services
             .iter()

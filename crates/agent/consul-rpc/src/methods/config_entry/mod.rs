@@ -84,8 +84,9 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
         let matches = matching_defaults(filter, &rows)?;
         (matches.len(), encode_list(&kind, &matches)?)
     } else {
-        // The call has no filter expression, so its reply is the same as for every other call that
-        // lists this kind of configuration entry. Encode the list once, and cache the bytes.
+        // The call has no filter expression, so its reply is the same as for other calls that list
+        // this kind of configuration entry and get the same `rows`. Encode the list once, and cache
+        // the bytes.
         let list_kind = kind.clone();
         let encode = move |rows: &Vec<Arc<EntryRow>>| Ok(encode_list(&list_kind, rows)?);
         let fields = context.shared_fields(&rows, &kind, encode).await?;

@@ -187,12 +187,10 @@ struct FederationGateways {
     datacenter_nodes: HashMap<String, Vec<CheckServiceNode>>,
 }
 
-/// Lists this datacenter's mesh gateways for WAN federation.
+/// Lists the mesh gateways for WAN federation, but only those of this datacenter.
 ///
-/// A Consul server would also list the gateways of other datacenters here, because it needs those
-/// gateways to reach the other datacenters at all. Tribune's servers reach each other directly, and
-/// can forward a call to any datacenter. So a Consul agent that needs another datacenter's gateways
-/// can get them with an `Internal.ServiceDump` call.
+/// Tribune's servers connect to each other directly. So a gateway can ask another datacenter for
+/// its gateways, with an `Internal.ServiceDump` call.
 async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
     let found = context.read(query::all_instances()).await?;
     let datacenter = context.api.config.node.datacenter.clone();
