@@ -251,10 +251,10 @@ pub fn of_missing_sni_for(entry: &TerminatingGateway, service: &str) -> Option<S
     of_missing_sni(std::slice::from_ref(linked))
 }
 
-/// A `service-defaults` entry without a protocol makes its service use TCP, even if
-/// `proxy-defaults` sets HTTP. [`of_hidden_protocols`] warns about that, and needs entries of both
-/// kinds to do so. Given `entry` of one kind, this returns the other kind, or `None` if `entry`
-/// cannot cause the warning.
+/// A `service-defaults` entry without a protocol makes discovery chains treat its service as TCP,
+/// even if `proxy-defaults` sets HTTP. [`of_hidden_protocols`] warns about that, and needs entries
+/// of both kinds to do so. Given `entry` of one kind, this returns the other kind, or `None` if
+/// `entry` cannot cause the warning.
 pub fn related_kind(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceDefaults(entry) if !entry.protocol.is_set() => Some(kind::PROXY_DEFAULTS),

@@ -48,10 +48,11 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 /// format, see [`crate::cluster_identity::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
-/// A gossip tag that a server of a new, empty cluster sets if it sees another cluster's servers in
-/// the pool. The other cluster may hold the datacenter's real data, so the new one should not
-/// accept writes. The tag tells the new cluster's first leader, which might not have seen those
-/// servers, to put the cluster in standby (a mode that rejects writes).
+/// A gossip tag that a server of a new, empty cluster sets if the pool has Consul servers, or
+/// another Tribune cluster that takes priority in serving Consul's agents. The other cluster may
+/// hold the datacenter's real data, so the new one should not accept writes. The tag tells the new
+/// cluster's first leader, which might not have seen those servers, to put the cluster in standby
+/// (a mode that rejects writes).
 pub const MET_SERVERS: &str = "tribune_met";
 
 /// A gossip tag that a server sets if it is configured with `start_in_standby`. It asks the leader

@@ -52,7 +52,8 @@ pub enum Obstacle {
     /// whether it has data and a leader.
     Unknown(NodeName),
     /// This server must not start a cluster, because one with a leader already exists. That leader
-    /// will add this server as a member. The value is the name of a server in the existing cluster.
+    /// will normally add this server as a member. The value is the name of a server in the existing
+    /// cluster.
     HasLeader(NodeName),
     /// The named server has data, or had data when it was last seen in the gossip pool.
     HasData { name: NodeName, is_alive: bool },
@@ -204,13 +205,14 @@ impl ClusterDiscovery<'_> {
         };
 
         // `wanted` is the cluster that this server prefers to join. If the server announces that
-        // preference, the leader of any other cluster refuses to add it. That protects it from a
-        // cluster that was started by mistake, but could leave it waiting forever if `wanted` is
-        // gone. So announce the preference only in these cases:
+        // preference, the leaders of all other clusters refuse to add it. Announce it in these
+        // cases:
         //
-        // - The gossip pool has an agent of a different cluster, so the protection is needed.
-        // - The gossip pool has a server of `wanted` that stores its data on disk, so `wanted` is
-        //   unlikely to vanish.
+        // - The gossip pool has an agent of a different cluster, so the wrong leader could add this
+        //   server.
+        // - The gossip pool has a server of `wanted` that stores its data on disk. Some server may
+        //   just have started another cluster that the pool does not show yet, and could add this
+        //   one.
         let must_announce = present_others(self.pool, self.own).any(|other| {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
@@ -256,8 +258,8 @@ fn obstacle_of(
         None if !has_met(&name) => Obstacle::Unknown(name),
         // Gossip shows that `server` is alive, and a server without a leader repeats its `Hello`
         // message regularly. Here, `server` has either said that it has a leader, or has stopped
-        // repeating the message. In both cases a working cluster exists, so this server must not
-        // start a new one.
+        // repeating the message. In both cases, assume that a working cluster exists, so this
+        // server must not start a new one.
         _ => Obstacle::HasLeader(name),
     }
 }

@@ -114,8 +114,8 @@ pub struct PoolCensus {
     /// The gossip addresses of Consul's living client agents.
     pub consul_clients: Vec<SocketAddr>,
     /// The gossip addresses of the live agents that run an older version of Tribune. Those agents
-    /// recognise a server only by the tag `role=consul`, so servers must set that tag while this
-    /// list is not empty.
+    /// recognise a server only by the tag `role=consul`, so servers normally set that tag while
+    /// this list is not empty.
     pub earlier_agents: Vec<SocketAddr>,
     /// The names of Tribune's agents that have not left.
     pub tribune_agents: Vec<String>,
@@ -207,8 +207,8 @@ impl ServingPolicy {
     /// started again on their former machines must then be kept out of the gossip pool.
     ///
     /// `mode` is `None` in a cluster that has never begun a migration, and `Withdrawn` while the
-    /// cluster waits to take over. The takeover sets it to `Serving`. `Standby` counts as well,
-    /// because it only pauses writes after the takeover.
+    /// cluster waits to take over. The takeover sets it to `Serving`. `Standby`, which pauses
+    /// writes, counts as well, because a withdrawn cluster can reach it only by way of `Serving`.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }

@@ -61,9 +61,8 @@ pub enum Effect {
     /// Answer the query of another server with [`crate::blocking_reads::answer_query`], on another
     /// thread, and send the message that it returns.
     AnswerQuery(RemoteQuery),
-    /// Answer the client that has sent a signal. A signal is a request that changes only the
-    /// leader's memory and needs no log entry. For example, renewing a session only resets a timer
-    /// on the leader.
+    /// Answer the client that has sent a signal. A signal is a request that needs no log entry of
+    /// its own. For example, renewing a session only resets a timer on the leader.
     Signalled {
         request: RequestId,
         result: Result<SignalOutcome, ClusterError>,
@@ -237,7 +236,7 @@ impl Role {
     /// True if a read should go to the leader, because `view`, this server's state, is too old.
     /// That is the case if a disk problem keeps this server from storing new entries, or if `view`
     /// lacks a write that this server has already confirmed to a client. Clients must see their own
-    /// writes even in stale reads.
+    /// writes even in stale reads. Returns false while there is no leader.
     pub(crate) fn leader_has_newer(&self, view: &View) -> bool {
         let has_leader = self.leader != 0;
         if !has_leader {

@@ -20,9 +20,9 @@ pub enum Variable {
     Address(Endpoint, AddressPart),
     Protocol,
     HostName,
-    /// The time when the request started, with its format. An empty format means RFC 3339. Tribune
-    /// supports only the specifiers `%s` and `%3f`, and treats a variable with any other specifier
-    /// as unknown.
+    /// The time when the request started, with its format. An empty format means RFC 3339. The
+    /// built-in proxy supports only the specifiers `%s` and `%3f`. A variable with any other
+    /// specifier works only in Envoy.
     StartTime(String),
     /// The value of the first of these headers that is present in the request.
     Header(Vec<String>),

@@ -26,8 +26,8 @@ pub struct Versions<'a> {
 /// keep.
 ///
 /// The result starts as the local entry (`versions.copy`). An intention from the remote entry
-/// (`versions.source`) is taken only if it is stricter than the local one for the same caller. A
-/// deny therefore always reaches this datacenter, and the merge never grants new access.
+/// (`versions.source`) is taken only if it is stricter than the local one for the same caller. So a
+/// deny normally reaches this datacenter, and the merge grants no new access.
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     let mut merged = intentions_by_caller(versions.copy);
     for (caller, in_source) in intentions_by_caller(versions.source) {

@@ -48,10 +48,10 @@ impl CallPath {
             })
         })?;
 
-        // `chosen` is the first route that can carry calls to `service`, and the `CallPath` that we
-        // return describes its listener. That listener may have more routes for the same upstream,
-        // for example for other HTTP paths. Include those routes too, so that the `CallPath` lists
-        // every group of instances that a call to the listener can reach.
+        // `chosen` is a route that can carry calls to `service`, and the `CallPath` that we return
+        // describes its listener. That listener may have more routes for the same upstream, for
+        // example for other HTTP paths. Include those routes too, so that the `CallPath` also lists
+        // the groups of instances that they lead to.
         let sibling_routes = routes.iter().filter(|live| {
             live.listener.address == chosen.listener.address
                 && live.route.service == chosen.route.service

@@ -69,8 +69,8 @@ pub enum Wakeup<S> {
     /// The data that the blocking query reads has changed. No new answer has been computed, so the
     /// woken query must compute one itself.
     Change,
-    /// Run the query again from the beginning, and answer it without waiting for a change. This is
-    /// sent in two cases:
+    /// Run the query again from the beginning, and answer it without waiting for a change. For
+    /// example, this is sent in these cases:
     ///
     /// - The caller's permissions have changed, so the query must be authorized again.
     /// - A bad disk keeps this server from applying log entries, so the query would never see a

@@ -96,10 +96,10 @@ impl ReadRequest {
         // Holding the lease is not enough. If this leader's disk is slow, followers may already
         // have shown clients committed entries that the leader has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
-        // This query is for a feature that the cluster has not enabled yet, so the leader may run a
-        // version that cannot decode the query. Do not send the query to the leader, not even to
-        // double-check an unknown ACL token. Answering from this server's own state is safe,
-        // because the feature cannot have stored any data yet.
+        // As far as this server knows, the cluster has not enabled the feature that this query is
+        // for, so the leader may run a version that cannot decode the query. Do not send the query
+        // to the leader, not even to double-check an unknown ACL token. Answer from this server's
+        // own state instead, because a feature stores no data until it is enabled.
         if needs_higher_level(&self.query, &view) && role.caught_up {
             self.skips_token_recheck = true;
             return self.try_answer(server, &view);
@@ -200,9 +200,9 @@ impl ReadRequest {
             // cannot compute a current result either, because a disk problem keeps it from storing
             // new log entries. So the read fails.
             //
-            // The leader's reply does not say why the result is missing. Either the caller lacks
-            // permission, or the result was too long to send. Check the permissions here to find
-            // out which of those two errors to return.
+            // The leader's reply does not say why the result is missing. Normally, either the
+            // caller lacks permission, or the result was too long to send. Check the permissions
+            // here to choose between those two errors.
             None if server.role().is_stuck() => {
                 let denial =
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
@@ -380,9 +380,9 @@ pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
 /// True if this server must answer `query` from its own state, because the leader may be too old to
 /// decode it.
 ///
-/// This concerns queries for a feature that the cluster has not enabled yet, such as prepared
-/// queries. A feature is enabled only once every server runs a version that supports it. Until then
-/// it has stored no data, so the local answer cannot be outdated.
+/// This concerns queries for a feature, such as prepared queries, that is not enabled yet in
+/// `view`. A feature is enabled only once every server runs a version that supports it. Until then
+/// it stores no data, so the leader would normally give the same answer.
 fn needs_higher_level(query: &Query, view: &View) -> bool {
     match query {
         Query::Prepared(_) => view.system().level < LEVEL_QUERIES,

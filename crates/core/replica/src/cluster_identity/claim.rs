@@ -90,14 +90,14 @@ impl Claim {
             // decrease.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
             // In the mode `Withdrawn`, this cluster is waiting to replace Consul's servers, and
-            // does not serve Consul's agents yet. That earns it only the low priority `Reserved`.
-            // If the gossip pool contains another Tribune cluster that is ready for those agents,
-            // that cluster gets to serve them.
+            // does not serve Consul's agents. That earns it only the low priority `Reserved`, which
+            // gives way to another Tribune cluster that is ready for those agents. If this cluster
+            // already has a higher priority, it keeps that.
             Some(Mode::Withdrawn) => Claim::Reserved,
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
             // `mode` is `None` if no migration from Consul has begun. This server does not announce
             // itself to Consul's agents as one of their servers either. So nothing suggests that
-            // this cluster is meant to serve those agents, and it makes no claim to them.
+            // this cluster is meant to serve those agents now, and its claim to them does not rise.
             None if !serving.is_offered => Claim::None,
             // This cluster is able to serve Consul's agents, but there is no sign that any of them
             // uses it yet. A cluster in the mode `Standby` counts as able too, because it still

@@ -37,10 +37,10 @@ pub struct OwnCluster {
     /// left gracefully. It is stored because, after a restart, gossip does not tell the agent about
     /// servers that are down.
     ///
-    /// If all of those servers are gone, the agent may move to a different cluster, but only to one
-    /// with at least this many live servers. Otherwise, a single server that lost its data and
-    /// started a new cluster could attract the agent during a brief outage. The number is capped at
-    /// three, because a cluster of three servers is unlikely to be an accident.
+    /// If all of those servers are gone, the agent may move to a different cluster, but normally
+    /// only to one with at least this many live servers. Otherwise, a single server that lost its
+    /// data and started a new cluster could attract the agent during a brief outage. The number is
+    /// capped at three, because a cluster of three servers is unlikely to be an accident.
     pub size: usize,
     /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,

@@ -176,8 +176,8 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
 
 /// The gossip pool contains two clusters, `cluster` and `other`. Returns true if the agents of
 /// `cluster` are expected to move to `other` automatically, so that no operator needs to step in.
-/// They do so if `cluster` has no live server left, or if it is a new, empty cluster with a single
-/// server.
+/// That can happen if `cluster` has no live server left, or if it is a new, empty cluster with a
+/// single server.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
         // Return true, because the agents of `cluster` should move to the cluster `other` without

@@ -80,9 +80,9 @@ fn voters_ahead(raft: &Raft<Tail>) -> u32 {
 
 /// After a split vote, a candidate tries again within this number of ticks.
 const REFUSED_TICKS_MAX: u32 = 4;
-/// The minimum number of ticks (one second) that a candidate waits for votes before it tries again.
-/// The voters have just granted their pre-votes, so they only need time to write their votes to
-/// disk. After a failed election, the wait doubles (see `DOUBLINGS_MAX`).
+/// The minimum number of ticks (one second) that a candidate waits for votes before it tries again,
+/// unless a voter rejects it. The voters have just granted their pre-votes, so they only need time
+/// to write their votes to disk. After a failed election, the wait doubles (see `DOUBLINGS_MAX`).
 const VOTE_TICKS: u32 = 10;
 /// How many times a candidate doubles its wait for votes, once per failed election. The wait grows
 /// because a voter with a slow disk may need seconds to write its vote.

@@ -305,8 +305,8 @@ impl Consensus {
     }
 
     /// True if the current write of log entries to the disk has taken at least half a second. This
-    /// server applies no entries until that write has finished, so callers use this to stop clients
-    /// from waiting for the local state to catch up.
+    /// server cannot apply those entries or later ones until the write has finished, so callers use
+    /// this to stop clients from waiting for the local state to catch up.
     pub fn has_slow_disk(&self) -> bool {
         self.writing_ticks >= ELECTION_TICKS
     }
@@ -561,8 +561,8 @@ impl Consensus {
     fn send_proposed_entries(&mut self) {
         let proposed_bytes = std::mem::take(&mut self.unsynced.proposed_bytes) as u64;
         if proposed_bytes > 0 && self.is_elected() {
-            // One call of `bcast_append` sends each follower at most `MESSAGE_BYTES_MAX` bytes. So
-            // call it as often as is needed to send all the proposed entries.
+            // One call of `bcast_append` normally sends each follower at most `MESSAGE_BYTES_MAX`
+            // bytes. So call it as often as is needed to send all the proposed entries.
             let message_count = proposed_bytes.div_ceil(MESSAGE_BYTES_MAX);
             for _ in 0..message_count {
                 self.node.raft.bcast_append();

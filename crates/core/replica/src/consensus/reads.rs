@@ -77,8 +77,8 @@ struct UnconfirmedRead {
 #[derive(Debug)]
 struct PendingRead {
     /// The encoded query, which is forwarded to the leader if this server is too far behind to
-    /// answer it. This is empty if there was no room to keep the query, and the read is then never
-    /// forwarded.
+    /// answer it. If this is empty, for example because there was no room to keep the query, the
+    /// read is not forwarded.
     query: Bytes,
     /// The time at which the query is next sent to the leader.
     ask_at: Duration,

@@ -18,9 +18,9 @@ use super::ConsensusStart;
 use super::entry::raft_entry;
 use super::members::Members;
 
-/// The bytes of applied entries that every server keeps in memory. If a follower becomes the
-/// leader, it can send these entries to servers that are slightly behind, which would otherwise
-/// need a whole snapshot.
+/// The bytes of applied entries that each server keeps in memory, if the cluster has several
+/// servers. If a follower becomes the leader, it can send these entries to servers that are
+/// slightly behind, which would otherwise need a whole snapshot.
 const TAIL_BYTES_MIN: usize = 4 << 20;
 /// The maximum bytes of applied entries that a leader keeps in memory for followers that lack them.
 const TAIL_BYTES_MAX: usize = 32 << 20;
