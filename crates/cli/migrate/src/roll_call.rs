@@ -14,8 +14,9 @@ use tribune_client::{Client, Error};
 use crate::consul;
 
 /// To count the pool members that can reach a server, we have the server ask every member for its
-/// gossip keys, and count the replies. This is the most times that we do so. Once is not enough,
-/// because a packet can get lost, and a member may not have heard of the server yet.
+/// gossip keys, and count the replies. This is the most times that we do so if gossip is encrypted.
+/// Once is not enough, because a packet can get lost, and a member may not have heard of the server
+/// yet.
 const ATTEMPTS_MAX: usize = 3;
 /// Replaces `ATTEMPTS_MAX` in a pool whose gossip is not encrypted.
 ///

@@ -48,8 +48,8 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 /// because no answer is expected.
 const SWITCHED_OFF_CONNECT_TIME_MAX: Duration = Duration::from_millis(100);
 /// The operator can supply a shell command that stops a Consul server (`-stop-command`). Before the
-/// migration exits, it waits this long for such commands to finish. Any that take longer are left
-/// running.
+/// migration exits, it normally waits up to this long for such commands to finish. Any that take
+/// longer are left running.
 const COMMAND_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The addresses of the Raft ports, by node name.

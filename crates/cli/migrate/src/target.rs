@@ -224,8 +224,8 @@ impl Tribune {
             .map_err(failed("Tribune cannot restore Consul's snapshot"))
     }
 
-    /// Restores Consul's snapshot `archive` into Tribune. The cluster must be in standby, the mode
-    /// in which it refuses all other writes.
+    /// Restores Consul's snapshot `archive` into Tribune. The cluster must be in a mode in which it
+    /// refuses all other writes.
     ///
     /// `last_index` is the last index of Consul's Raft log. Tribune continues with higher indexes,
     /// so that clients never see an index go backwards.

@@ -366,9 +366,10 @@ impl LockGuard {
     /// Waits until the lock must be considered lost. The holder must then stop its work and drop
     /// the guard, so that the next holder can start.
     ///
-    /// The lock is lost when its session ends. It also counts as lost if no renewal has succeeded
-    /// for almost the session's lock-delay. The session could have ended unnoticed right after the
-    /// last renewal, and another program could then take the lock once the lock-delay has passed.
+    /// The lock is lost when its session ends or stops holding the key. It also counts as lost if
+    /// no renewal has succeeded for some time, normally a little less than the session's
+    /// lock-delay. The session could have ended unnoticed right after the last renewal, and another
+    /// program could then take the lock once the lock-delay has passed.
     ///
     /// ```no_run
     /// # use tribune_client::*;

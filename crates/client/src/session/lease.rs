@@ -32,8 +32,8 @@ pub(crate) struct Lease {
 
 impl Lease {
     /// Starts to track how long this client may assume that a newly created session is alive. That
-    /// period (the lease) begins at `now`. Each successful renewal extends it, and so does any
-    /// other response that the caller reports with [`Lease::confirmed`].
+    /// period (the lease) begins at `now`. Until it has expired, each successful renewal extends
+    /// it, and so does any other response that the caller reports with [`Lease::confirmed`].
     pub(crate) fn new(now: Duration, ttl: Duration, lock_delay: Duration) -> Lease {
         let span_without_delay = SPAN_WITHOUT_DELAY;
         let span = lease_span(ttl, lock_delay, span_without_delay);

@@ -229,11 +229,12 @@ impl KeepAlive {
     ///
     /// That happens when the session ends. It also happens when no renewal has succeeded for almost
     /// the lock-delay, or for the TTL if that is shorter. The session could have ended unnoticed in
-    /// that time, and another program could be about to take its locks.
+    /// that time, and another program could be about to take its locks. For a session without a
+    /// lock-delay, the limit is its TTL.
     ///
     /// A session that counts as lost may still exist on the servers, for example if the agent was
-    /// only unreachable for a while. Renewals continue until this value is dropped, and keep such a
-    /// session from expiring.
+    /// only unreachable for a while. Renewals normally continue until this value is dropped, and
+    /// keep such a session from expiring.
     ///
     /// ```no_run
     /// # use tribune_client::*;

@@ -132,9 +132,9 @@ fn may_be_root(refusal: &CertificateError) -> bool {
             // CA.
             | CertificateError::Other(_)
             // webpki reports a wrong name even if the certificate has no subject alternative names
-            // at all. We accept a certificate without names if the user has configured that exact
-            // certificate as trusted, so this error is not final. The caller checks the names
-            // again, and still rejects a certificate that is meant for other hosts.
+            // at all. We accept a certificate without names if it is itself one of the user's
+            // trusted roots, so this error is not final. The caller checks the names again, and
+            // still rejects a certificate that is meant for other hosts.
             | CertificateError::NotValidForNameContext { .. }
     )
 }
@@ -144,8 +144,8 @@ fn may_be_root(refusal: &CertificateError) -> bool {
 fn verify_name_of_root(root: &CertificateDer<'_>, server: &ServerName<'_>) -> Result<(), Error> {
     match verify_server_name(&ParsedCertificate::try_from(root)?, server) {
         // Some certificates name their host only in the subject, and have no subject alternative
-        // names that could match `server`. Accept that here, because the user has configured this
-        // exact certificate as trusted.
+        // names that could match `server`. Accept that here, because the user has configured a
+        // trusted root with this certificate's subject and key.
         Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
             presented,
             ..

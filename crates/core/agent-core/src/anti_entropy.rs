@@ -53,8 +53,8 @@ pub(crate) type QueuePosition = u64;
 /// The changes that are not in the catalog yet.
 #[derive(Debug, Default)]
 pub(crate) struct AntiEntropy {
-    /// The services, checks or node that have changed locally and must be written to the catalog,
-    /// oldest change first.
+    /// The services, checks or node that must be written to the catalog, in the order in which they
+    /// will be written. That is normally the order in which they changed locally.
     queue: SortedMap<QueuePosition, Item>,
     /// The inverse of `queue`: the position of each queued item.
     positions: SortedMap<Item, QueuePosition>,

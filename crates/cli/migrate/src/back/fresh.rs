@@ -44,9 +44,9 @@ pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<boo
     Ok(!sees_pool(consul).await? && servers::alive_in_pool(report).is_empty())
 }
 
-/// `migrate back` starts new Consul servers, and keeps them out of the agents' gossip pool until
-/// they have Tribune's data. Returns true if the server behind `consul` has had contact with that
-/// pool. That is the case if its member list contains a client agent or a Tribune node.
+/// `migrate back` keeps the newly started Consul servers out of the agents' gossip pool until they
+/// have Tribune's data. Returns true if the server behind `consul` has had contact with that pool.
+/// That is the case if its member list contains a client agent or a Tribune node.
 async fn sees_pool(consul: &Client) -> Result<bool, Failure> {
     let is_foreign = |member: &Member| !member.is_server() || member.has_tribune_tag();
     Ok(consul::members(consul).await?.iter().any(is_foreign))
@@ -259,9 +259,9 @@ pub(super) async fn adopt(
         let have_copy = were_recorded && have_data(consul, report, journal).await?;
         if !have_copy {
             // These Consul servers do not have the data that we copied, so return an error. Its
-            // message tells the operator how to go back to Tribune. That needs `-force` if Consul's
-            // servers have joined the gossip pool, because they may have accepted writes. If we
-            // cannot find out whether they have joined, assume that they have.
+            // message tells the operator how to go back to Tribune. That normally needs `-force` if
+            // Consul's servers have joined the gossip pool, because they may have accepted writes.
+            // If we cannot find out whether they have joined, assume that they have.
             let is_apart = is_apart(consul, report).await.unwrap_or(false);
             return Err(wrong_servers(report, journal, is_apart));
         }
@@ -411,9 +411,9 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
     )))
 }
 
-/// `migrate back` starts new Consul servers, which must not join the agents' gossip pool before
-/// they have Tribune's data. `entry` is an address from the `retry_join` setting of such a server.
-/// Returns true if an agent of that pool might listen at the address.
+/// The new Consul servers for `migrate back` must not join the agents' gossip pool before they have
+/// Tribune's data. `entry` is an address from the `retry_join` setting of such a server. Returns
+/// true if an agent of that pool might listen at the address.
 ///
 /// An address without a port is harmless. Consul adds the server's own gossip port to it (observed
 /// with 1.8.7), and `migrate back` has given the server a port that no agent uses.

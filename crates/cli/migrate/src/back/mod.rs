@@ -97,11 +97,10 @@ If the command is interrupted, run it again to continue, or add -undo.
 /// close to Consul's default ports, but not one of them.
 const GOSSIP_PORT_MIN: u16 = 8311;
 /// The upper end of the range of gossip ports that `migrate back` prefers for Consul's new servers.
-/// The command goes above it only if the range is used up.
 ///
-/// Each migration picks a higher port than any in this range that a pool member uses or has used.
-/// An old port must not be reused, because an agent may still be trying to join it. That agent
-/// would bring the new servers into the pool before they have any data.
+/// By default, the command picks a higher port than any in this range that a pool member is known
+/// to use or to have used. An old port must not be reused, because an agent may still be trying to
+/// join it. That agent would bring the new servers into the pool before they have any data.
 const GOSSIP_PORT_USUAL_MAX: u16 = 8399;
 const JOURNAL: &str = "back.journal";
 /// The configuration file for Consul's servers. Its name sorts last, because Consul reads the files
@@ -267,9 +266,10 @@ fn not_serving(report: &ModeReport) -> String {
     )
 }
 
-/// Fails if `migrate back` has begun to move the datacenter from Tribune to Consul, and has not
-/// finished. A migration from Consul to Tribune must not start then. Consul may not have Tribune's
-/// latest data yet, and that migration would overwrite Tribune's data with Consul's.
+/// Fails if `migrate back`, which moves the datacenter from Tribune to Consul, has begun to pause
+/// Tribune's writes, and Consul has not taken over yet. A migration from Consul to Tribune must not
+/// start then. Consul may not have Tribune's latest data yet, and that migration would overwrite
+/// Tribune's data with Consul's.
 pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
     match directory
         .load::<Journal>(JOURNAL)?
@@ -310,7 +310,8 @@ pub(crate) async fn forget_if_joined(
 /// A server without a leader may be out of date, and claim that Tribune is in charge although
 /// Consul has taken over. We might then overwrite Consul's newer data with Tribune's. So once
 /// `progress` shows that the data has been copied to Consul, this function accepts such a claim
-/// only from a server that has a leader, and waits until it has one.
+/// only from a server that has a leader. If `tribune` has retries enabled, it waits for a leader
+/// before it fails.
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
     tribune
         .believable_report(|report| decision::can_believe(report, progress))
@@ -449,13 +450,14 @@ async fn prepare(
         .iter()
         .map(|server| server.name.clone());
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
-    // `migrate back` starts new Consul servers, on a different gossip port than the Consul servers
-    // that Tribune once replaced. Consul's agents refuse a new port for a member until that member
-    // has been marked as failed for some time (`NEW_PORT_DELAY`). Record when the replaced servers
-    // were marked as failed, so that we can wait long enough.
+    // The new Consul servers will use a different gossip port than the Consul servers that Tribune
+    // once replaced. Consul's agents refuse a new port for a member until that member has been
+    // marked as failed for some time (`NEW_PORT_DELAY`). Record when the replaced servers were
+    // marked as failed, so that we can wait long enough.
     //
     // If the gossip pool still lists those servers, the request above has just marked them, so use
-    // the current time. Otherwise use the time that `migrate run` saved when it stopped them.
+    // the current time. Otherwise use the time that `migrate run` saved when it stopped them, if
+    // there is one.
     let stopped_ms = match crate::run::last_stop_ms(directory)? {
         Some(last_stop_ms) if report.consul_servers.is_empty() => last_stop_ms,
         _ => wall_ms(),
@@ -500,10 +502,10 @@ fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
         None => {
-            // Choose a gossip port for Consul's new servers. `used` has the ports in the gossip
-            // pool's member list. Each run of `migrate back` picks a higher port than the previous
-            // one, so search upwards from the highest port in `used` that such a run may have
-            // picked.
+            // Choose a gossip port for Consul's new servers. `used` has the ports that members of
+            // the gossip pool are known to use or to have used. Each run of `migrate back` normally
+            // picks a higher port than the previous one, so search upwards from the highest port in
+            // `used` that such a run may have picked.
             //
             // A lower port may have been picked by an earlier run, even if it is not in `used`. An
             // agent's `retry_join` may still name that port, and would pull the new servers into
@@ -615,10 +617,10 @@ async fn undo(
         Err(_) => contact_in_pool(&report, &journal.servers),
     };
     check_undo(flags, report.mode, contact, journal.progress)?;
-    // Each `migrate back` starts Consul's servers on a fresh gossip port, so that no agent finds
-    // them while they are empty. But Consul refuses a new port for a member until 30 s after that
-    // member has failed, so the command has to wait. It may count that wait from the saved time at
-    // which the migration to Tribune stopped Consul's servers.
+    // Each `migrate back` gives Consul's servers a fresh gossip port, so that no agent finds them
+    // while they are empty. But Consul refuses a new port for a member until 30 s after that member
+    // has failed, so the command has to wait. It may count that wait from the saved time at which
+    // the migration to Tribune stopped Consul's servers.
     //
     // If those servers may have been in the gossip pool again since then, the saved time is too
     // early. Delete it, so that the next `migrate back` waits for the full time.
@@ -626,12 +628,12 @@ async fn undo(
         crate::run::forget_last_stop(directory)?;
     }
     // `migrate back -undo` returns to Tribune's data, which would discard any write that Consul has
-    // accepted. At the stage `Copied` (Consul has received Tribune's data), the command therefore
-    // refuses to go on if it cannot reach Consul's servers to rule out such writes.
+    // accepted. At the stage `Copied` (Consul has received Tribune's data), the command may
+    // therefore refuse to go on if it cannot reach Consul's servers to rule out such writes.
     //
     // We have passed that check, and are about to stop those servers. If the command is interrupted
-    // after that, a second run would find them unreachable, and refuse. So change the stage to
-    // `Undoing`, which tells the second run that we have stopped them ourselves.
+    // after that, a second run would find them unreachable, and might refuse. So change the stage
+    // to `Undoing`, which tells the second run that we have stopped them ourselves.
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
@@ -644,10 +646,10 @@ async fn undo(
     }
     // We are about to stop Consul's servers and return to Tribune's data. Until they have stopped,
     // one of them could still join the gossip pool and accept writes, which would then be lost. So
-    // we keep checking the pool's member list, and fail if it shows any Consul server as alive.
+    // we keep checking whether the pool's member list shows any Consul server as alive.
     //
-    // A server could also join and then stop between two checks. To notice that, we fail if a name
-    // from `watched` appears in the list, even as a failed member. Names that the list already has
+    // A server could also join and then stop between two checks. To notice that, we also look for
+    // the names from `watched` in the list, even as failed members. Names that the list already has
     // are left out of `watched`, because they may belong to old, failed servers.
     let mut watched = journal.servers.clone();
     watched.retain(|name, _| {
@@ -680,8 +682,9 @@ async fn undo(
 /// or by asking the operator to stop them. Then waits until none of them runs.
 ///
 /// A server that joins the gossip pool in the meantime could accept writes, which would be lost
-/// when Tribune takes over again. So this function fails if the pool's member list shows a live
-/// Consul server, or any of the servers in `watched`.
+/// when Tribune takes over again. So this function keeps looking in the pool's member list for a
+/// live Consul server, or any of the servers in `watched`. If it finds one, `check_undo` decides
+/// whether to fail.
 ///
 /// The returned value tracks the `-stop-command` processes, some of which may still be running.
 async fn stop_consul_servers(
@@ -708,7 +711,8 @@ async fn stop_consul_servers(
             // `migrate back -undo` puts Tribune back in charge, so any write that Consul has
             // accepted would be lost. Consul's servers cannot get writes from agents as long as
             // they are outside the agents' gossip pool. But until they have stopped, they could
-            // still join it. So keep checking, and abort the undo if one has joined.
+            // still join it. So keep checking whether one has joined, and whether the undo may
+            // still go on.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, watched);
             check_undo(flags, report.mode, contact, journal.progress)?;

@@ -180,7 +180,7 @@ impl JoinedServers<'_> {
             return Err(self.unreachable(&finding));
         }
         // Only some agents have not answered the UDP test, so print a warning instead of failing.
-        // In a large pool, there is always some agent that is down for unrelated reasons.
+        // In a large pool, there is often some agent that is down for unrelated reasons.
         console.error(&format!(
             "Warning: Consul's servers serve, but {finding}. Check that all agents run, and can \
              reach port {}",

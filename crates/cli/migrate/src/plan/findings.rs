@@ -39,8 +39,8 @@ pub(crate) struct Finding {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Severity {
-    /// `migrate plan` has found a problem that the operator must fix first, such as an unsupported
-    /// setting. Otherwise the migration would fail, or break something.
+    /// A problem that the operator must fix first, such as an unsupported setting. Otherwise the
+    /// migration could fail, or break something.
     Change,
     /// The command could not check something, so the operator has to.
     Unchecked,

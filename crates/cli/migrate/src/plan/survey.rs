@@ -129,10 +129,11 @@ impl Survey {
         })
     }
 
-    /// Fills in `gossip_keys` by asking a server, since client agents do not list the keys.
+    /// Fills in `gossip_keys` by asking the leader, or else the agent behind `entry_client` if that
+    /// is a server.
     ///
     /// This is separate from `Survey::read` because it is expensive: the server has to query every
-    /// agent. Only `migrate plan` needs the keys.
+    /// agent. Only `migrate plan` needs this field.
     pub async fn read_gossip_keys(&mut self, entry_client: &Client) -> Result<(), Failure> {
         if !self.entry.stats.is_gossip_encrypted() {
             self.gossip_keys = Vec::new();

@@ -26,8 +26,8 @@ pub(super) const FLAG: Flag = Flag::map(
 );
 
 /// Before a migration, we ask Consul's client agents to test whether they can connect to Tribune's
-/// servers. Each test needs a socket and a temporary ACL token, so we ask at most this many agents,
-/// plus those that the operator has named with `-agent-addr`.
+/// servers. Each test needs a socket, and with ACLs a temporary token. So we ask at most this many
+/// agents, plus those that the operator has named with `-agent-addr` or `-http-addr`.
 const SAMPLE_MAX: usize = 64;
 /// The timeout for an agent's HTTP API. All agents are tried concurrently, so a firewall that drops
 /// packets costs this time only once.

@@ -28,8 +28,8 @@ use crate::target::Tribune;
 /// `ARRIVAL_TIME_PER_AGENT` for each agent.
 ///
 /// An idle agent may show that it has reached the servers only by sending them its network
-/// coordinate. It does so at least every 30 seconds, and the servers need a little longer to store
-/// it.
+/// coordinate. In a small pool, it does so at least every 30 seconds, and the servers need a little
+/// longer to store it.
 const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
 /// Extra waiting time, per agent in the pool, for all agents to reach Tribune's servers.
 ///
@@ -215,9 +215,9 @@ impl Evidence {
         }
     }
 
-    /// Reads the network coordinates of all nodes from a Tribune server. Only a node's own agent
-    /// sends its coordinate to the servers. So if a coordinate has changed since our first read,
-    /// that agent has reached Tribune's servers.
+    /// Reads the network coordinates of all nodes from a Tribune server. A node's coordinate is
+    /// normally sent to the servers by that node's own agent. So if a coordinate has changed since
+    /// our first read, we conclude that the agent has reached Tribune's servers.
     async fn read_coordinates(&mut self, server: &Client) {
         if let Ok(entries) = consul::get(server, "/v1/coordinate/nodes").await {
             self.note_coordinates(entries);

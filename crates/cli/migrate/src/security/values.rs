@@ -162,12 +162,12 @@ fn value_in_files(files: &Settings, key: &str) -> Json {
     display::setting(files, key).unwrap_or_default()
 }
 
-/// Formats the value of one security setting as text for the operator. Two values with the same
-/// effect get the same text. `form` is the setting's type, such as a switch or a list.
+/// Formats the value of one security setting as text for the operator. Equivalent spellings of a
+/// value get the same text. `form` is the setting's type, such as a switch or a list.
 ///
-/// A setting can have several alternative configuration keys, and `values` has one entry for each.
-/// A setting that is simply on or off counts as on if any entry is set. For other settings, the
-/// first entry is used.
+/// A setting can be found under several alternative keys, so `values` may have several entries. A
+/// setting that is simply on or off counts as on if any entry is set. For other settings, the first
+/// entry is used.
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();

@@ -48,8 +48,8 @@ pub struct DnsMemory<Task> {
 
 struct FollowedQuery<Task> {
     /// The latest answer to the query, or `None` before the first one. The answer is also cleared
-    /// if a server denies the query, or if the token's permissions change while no server is
-    /// reachable.
+    /// if a server denies the query. Unless `acl.down_policy` is `allow`, the same happens if the
+    /// token's permissions change while no server is reachable.
     answer: Option<StoredAnswer>,
     /// The permissions that the caller had when the answer was stored.
     permissions: Option<Permissions>,

@@ -82,8 +82,8 @@ impl ClientCache {
 
     /// The agent can hold the same data twice: as a local copy that the servers keep up to date,
     /// and as the cached last answer to a query. The local copy can be dropped, for example if it
-    /// grows too large. The cached answer is then the only fallback in an outage, so it must be
-    /// refreshed whenever the copy changes.
+    /// grows too large. The cached answer is then the fallback in an outage, so it must be
+    /// refreshed when the query is answered from a changed copy.
     ///
     /// `found` is the current state of the local copy. This function returns true if the cached
     /// answer to the query `key` was not computed from that state. It returns false if no answer is

@@ -152,8 +152,8 @@ impl PermissionCache {
     }
 
     /// Returns a token's cached permissions, even if their TTL has passed. Returns `None` if none
-    /// are cached, if the token has expired, or if the TTL has passed and `acl.down_policy` is
-    /// `deny`.
+    /// are cached or they are far too old, if the token has expired, or if the TTL has passed and
+    /// `acl.down_policy` is `deny`. With ACLs disabled, it returns `Permissions::All`.
     pub fn last(&mut self, context: &CacheContext, caller: &Caller) -> Option<Permissions> {
         if !self.resolver.settings.is_enabled {
             return Some(Permissions::All);
@@ -183,8 +183,8 @@ impl PermissionCache {
             let permissions = self.resolver.with_own_default(caller, Some(rules));
             // These permissions were saved before the agent restarted, and may have changed since.
             // Store them with an expiry time of zero, which is the moment of the agent's start and
-            // so already past. The agent then asks a server for current permissions, and uses the
-            // saved ones only as a fallback.
+            // so already past. The agent then asks a server for current permissions, and
+            // `acl.down_policy` decides whether it may use the saved ones until it has those.
             let already_outdated = Duration::ZERO;
             self.store(caller, &permissions, already_outdated);
         }
