@@ -28,8 +28,8 @@ pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
 }
 
 /// If several Tribune clusters share a gossip pool, only the one with the highest priority may
-/// serve Consul's agents. The cluster that began to serve them first has the highest priority. This
-/// type tracks the priority of this server's cluster, and whether another cluster outranks it.
+/// serve Consul's agents. That is normally the cluster that began to serve them first. This type
+/// tracks the priority of this server's cluster, and whether another cluster outranks it.
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
     /// A copy of what this server last saved on disk. When several Tribune clusters share a gossip
@@ -72,7 +72,8 @@ impl<'a> ClaimTracker<'a> {
 
     /// Recomputes this cluster's priority for serving Consul's agents, announces it in a gossip
     /// tag, and saves it on disk. If two Tribune clusters end up in one gossip pool, the priority
-    /// decides which of them serves those agents. The cluster that began to serve them first wins.
+    /// decides which of them serves those agents. Normally, the cluster that began to serve them
+    /// first wins.
     ///
     /// `serving` says whether this server currently serves the agents. It is `None` until the
     /// server has caught up with the Raft log, and the priority then stays unchanged.

@@ -33,10 +33,11 @@ const PAUSE_FACTOR: u32 = 20;
 /// The maximum number of nodes to look up in the catalog when a service loses its last healthy
 /// instance.
 ///
-/// When a client agent is restarted, it leaves the cluster, which removes its node and its service
-/// instances from the catalog. The instances keep running, though. So we look up the nodes of the
-/// vanished instances. If a whole node is missing, proxies may keep using its instances for a
-/// while. Checking a few nodes is enough, because one usable instance keeps the service reachable.
+/// When a client agent is restarted, it normally leaves the cluster, which removes its node and its
+/// service instances from the catalog. The instances keep running, though. So we look up the nodes
+/// of the vanished instances. If a whole node is missing, proxies may keep using its instances for
+/// a while. Checking a few nodes is enough, because one usable instance keeps the service
+/// reachable.
 const LOOKUPS_MAX: usize = 16;
 
 /// The result of looking up a service or running a prepared query.

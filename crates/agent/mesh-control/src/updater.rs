@@ -86,12 +86,14 @@ pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
 #[derive(Clone)]
 pub struct ProxyRequest {
     pub caller: Caller,
-    /// A function that returns the agent's current default ACL token. It is `Some` only if the
-    /// proxy connected with the default token.
+    /// A function that returns the ACL token that the proxy would use if it reconnected now. For a
+    /// proxy that connected with the agent's default token, that is the current default token. For
+    /// a sidecar that runs inside the agent, it is the token of its registration. It is `None` if
+    /// the proxy has sent a token of its own.
     ///
-    /// The agent calls it periodically to notice when the default token is replaced. If the new
-    /// token has `service:write` for the proxy's service, the agent closes the stream, so that the
-    /// proxy reconnects with that token. Otherwise, the agent treats the proxy's token as revoked.
+    /// The agent calls it periodically to notice when the token is replaced. If the new token has
+    /// `service:write` for the proxy's service, the agent closes the stream, so that the proxy
+    /// reconnects with that token. Otherwise, the agent treats the proxy's token as revoked.
     pub next_caller: Option<CurrentToken>,
     /// True if the proxy is already running with a configuration from an earlier connection to the
     /// agent. Such a proxy may be handling traffic, so the agent tries to keep its intentions up to
@@ -104,9 +106,9 @@ pub struct ProxyRequest {
 /// Starts the stream of configuration updates for a proxy that is or was registered at this agent.
 /// The stream ends when the agent stops.
 ///
-/// If the proxy's token is revoked, the stream ends only if the proxy has never received a
-/// certificate. A proxy with a certificate may have open connections, so it keeps receiving the
-/// intentions that apply to them.
+/// Revoking the proxy's token ends the stream only if the proxy has never received a certificate. A
+/// proxy with a certificate may have open connections, so it keeps receiving the intentions that
+/// apply to them.
 ///
 /// # Errors
 /// Fails if there is no such proxy, or the caller lacks `service:write` for its service.
@@ -322,24 +324,24 @@ async fn follow_registration(
 /// What to do with a proxy that connected with the agent's default ACL token. The agent checks this
 /// periodically, because the default token can be replaced while the proxy is connected.
 enum TokenCheck {
-    /// The proxy need not reconnect, and keeps the ACL token that it has. This is the result if the
-    /// agent's default token and the proxy's service are the same as when the proxy connected. It
-    /// is also the result while the proxy is not registered, because there is then no service to
-    /// check a new token against.
+    /// The proxy need not reconnect, and keeps the ACL token that it has. This is the result if
+    /// that token has not been replaced, and the proxy's service is the same as when the proxy
+    /// connected. It is also the result while the proxy is not registered, because there is then no
+    /// service to check a new token against.
     Unneeded,
     /// The agent should close the connection, so that the proxy reconnects and is authorized afresh
-    /// with the agent's current default ACL token.
+    /// with the current ACL token, such as the agent's new default token.
     ///
-    /// This is needed after the default token is replaced, or after the proxy is re-registered for
-    /// a different service. The agent has checked that the current token has `service:write` for
-    /// the proxy's service, so the new connection should be accepted.
+    /// This is needed after the token is replaced, or after the proxy is re-registered for a
+    /// different service. The agent has checked that the current token has `service:write` for the
+    /// proxy's service, so the new connection should be accepted.
     Reconnect,
-    /// The proxy relies on the agent's default ACL token, but that token lacks `service:write` for
-    /// the proxy's service. Either the token was replaced, or the proxy was re-registered for a
-    /// service that the token does not cover.
+    /// The ACL token with which the proxy would reconnect, such as the agent's default token, lacks
+    /// `service:write` for the proxy's service or cannot be checked. Either the token was replaced,
+    /// or the proxy was re-registered for a different service.
     ///
-    /// The agent keeps the connection open, because it would have to refuse a new one. The proxy
-    /// receives only changes of intentions, which it still needs for the traffic that it is
+    /// The agent normally keeps the connection open, because it would have to refuse a new one. The
+    /// proxy receives only changes of intentions, which it still needs for the traffic that it is
     /// carrying.
     Unusable,
 }
@@ -353,16 +355,18 @@ struct Driver {
     inputs: mpsc::Receiver<Box<Input>>,
     updates: mpsc::Sender<Box<Update>>,
     memory: Arc<UpdaterMemory>,
-    /// A function that returns the agent's current default ACL token. It is `Some` only if the
-    /// proxy connected with the default token. The driver calls it periodically, so that the proxy
-    /// can switch to the next token when an operator replaces the default.
+    /// A function that returns the ACL token that the proxy would use if it reconnected now, such
+    /// as the agent's current default token. It is `None` if the proxy has sent a token of its own.
+    /// The driver calls it periodically, so that the proxy can switch to the next token when an
+    /// operator replaces the current one.
     next_caller: Option<CurrentToken>,
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
     is_running: bool,
-    /// True if a proxy that uses the agent's default ACL token has been re-registered for a
-    /// different service while it was connected. The token is then treated as revoked, because it
-    /// may lack `service:write` for the new service.
+    /// True if a proxy that has not sent an ACL token of its own has been re-registered for a
+    /// different service while it was connected. The token that it uses, such as the agent's
+    /// default token, is then treated as revoked, because it may lack `service:write` for the new
+    /// service.
     ///
     /// This flag is never reset. If the token turns out to have that permission, the proxy is made
     /// to reconnect, and gets a new `Driver`.
@@ -440,13 +444,13 @@ impl Driver {
         needs_check.then_some(default_token)
     }
 
-    /// Checks a proxy that connected with the agent's default ACL token. If that token has been
-    /// replaced since, or the proxy has been re-registered for a different service, the proxy must
-    /// be authorized afresh.
+    /// Checks a proxy whose ACL token the agent has chosen, for example its default token. If that
+    /// token has been replaced since the proxy connected, or the proxy has been re-registered for a
+    /// different service, the proxy must be authorized afresh.
     ///
-    /// If the current default token has `service:write` for the proxy's service, the result tells
-    /// the caller to make the proxy reconnect. Otherwise it tells the caller to treat the proxy's
-    /// token as revoked.
+    /// If the current token has `service:write` for the proxy's service, the result tells the
+    /// caller to make the proxy reconnect. Otherwise it tells the caller to treat the proxy's token
+    /// as revoked.
     async fn check_token(&self) -> TokenCheck {
         let (Some(new_token), Some(proxy)) =
             (self.replacement_token(), self.updater.registration())

@@ -53,8 +53,8 @@ impl Report {
     }
 }
 
-/// Copies the node id of Consul's agent into `identity`, clears `identity.is_complete`, and saves
-/// the identity.
+/// Copies the node id of Consul's agent, if there is one, into `identity`, clears
+/// `identity.is_complete`, and saves the identity.
 ///
 /// Clearing the flag makes the agent behave as on its first start. Otherwise, it would treat the
 /// files that have not been imported yet as lost data.

@@ -60,7 +60,8 @@ pub struct Console {
     pub input_is_terminal: bool,
     variables: Box<Variables>,
     /// The HTTP client that the command created last. A client remembers the agent's explanation of
-    /// why an ACL check failed. After a command fails, the program prints that explanation.
+    /// why an ACL check failed. After a command fails, the program prints that explanation, unless
+    /// it was invoked as `consul`.
     pub last_client: Option<Client>,
 }
 

@@ -24,8 +24,8 @@ impl Signals {
     ///
     /// Afterwards, SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 do not terminate the
     /// process. The command receives them from the returned value, so that it can clean up first.
-    /// Signals that mean nothing to Tribune, such as SIGALRM, are ignored, so that they cannot
-    /// prevent the cleanup either.
+    /// Under `nohup`, SIGHUP stays ignored instead. Signals that mean nothing to Tribune, such as
+    /// SIGALRM, are ignored, so that they cannot prevent the cleanup either.
     pub fn listen() -> Result<Signals, Failure> {
         let catch = |signal: Signal| {
             let stream = unix::signal(SignalKind::from_raw(signal.as_raw()));

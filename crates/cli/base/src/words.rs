@@ -33,8 +33,9 @@ pub enum WordRule {
 }
 
 impl WordRule {
-    /// The way in which most commands without positional arguments treat any that they are given.
-    /// They ignore them with a warning, so that existing scripts keep working.
+    /// The usual rule for a command that takes no positional arguments, but to which existing
+    /// scripts may pass some. The command ignores them with a warning, so that those scripts keep
+    /// working.
     ///
     /// An argument that looks like a flag, or like an action such as `delete`, is an error instead.
     /// Ignoring it would make the user think that it had taken effect.
@@ -42,24 +43,25 @@ impl WordRule {
 }
 
 /// Existing scripts sometimes pass positional arguments to a command that takes none. This type
-/// says which of those arguments the command ignores with a warning. Any other argument is an
-/// error, because ignoring it could make the command do something that the user did not intend.
+/// says which of those arguments the command ignores with a warning. Other arguments are normally
+/// an error, because ignoring them could make the command do something that the user did not
+/// intend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarmlessWords {
-    /// The command ignores unexpected positional arguments, so that existing scripts that pass them
-    /// keep working. The verbs in `ACTION_WORDS` are the exception. For example, `operator
+    /// The command normally ignores unexpected positional arguments, so that existing scripts that
+    /// pass them keep working. But it refuses the verbs in `ACTION_WORDS`. For example, `operator
     /// certificates renew` fails, because the user would otherwise think that the certificates had
     /// been renewed.
     AllButActions,
-    /// If one of the listed flags is given, any unexpected positional argument is an error. For
-    /// example, a user may type `maint -enable web` and mean `-service=web`. Ignoring `web` would
-    /// put the whole node into maintenance.
+    /// If one of the listed flags is given, an unexpected positional argument is normally an error.
+    /// For example, a user may type `maint -enable web` and mean `-service=web`. Ignoring `web`
+    /// would put the whole node into maintenance.
     ///
-    /// Without those flags, the command ignores any unexpected argument except for an action verb
-    /// such as `delete`.
+    /// Without those flags, the command ignores unexpected arguments, unless they look like a flag
+    /// or like an action such as `delete`.
     NoneWithFlags(&'static [&'static str]),
     /// The command ignores the listed positional arguments, so that existing scripts that pass them
-    /// keep working. Any other positional argument is an error.
+    /// keep working. Other positional arguments are normally an error.
     Only(&'static [&'static str]),
 }
 

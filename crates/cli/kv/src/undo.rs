@@ -79,10 +79,10 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // result shows which keys the undo would leave unchanged because a session has locked them.
     // Older versions of Tribune do not support dry runs, and the result is then `None`.
     let dry_run_result = requests.dry_run((UNDO, key), &undo_params, &Value::Null)?;
-    // A staged rollout gives new KV values to the nodes in steps, and is rolled back automatically
-    // if it fails. A user who runs `kv undo` after that probably wants to revert the rollout. But
-    // an undo without `-index` would revert the rollback or an unrelated change instead, so it must
-    // be refused.
+    // A staged rollout gives new KV values to the nodes in steps, and can be rolled back if it
+    // fails. A user who runs `kv undo` after such a rollback probably wants to revert the rollout.
+    // But an undo without `-index` would revert the rollback or an unrelated change instead, so it
+    // must be refused.
     //
     // The servers normally refuse it during the dry run. Older servers do not support dry runs, so
     // for them we make the check here.

@@ -85,9 +85,10 @@ fn is_alive_in_pool(api: &Api, node: &NodeName) -> bool {
     let pool = &api.membership.lan;
     let member_updates = pool.watch();
     let members = member_updates.borrow();
-    // The caller wants to know whether `node` will soon appear in the catalog, which is true of any
-    // living member of the gossip pool. If gossip is disabled, there is nothing to wait for. This
-    // server is then the only agent, and it registers its own node before it accepts any write.
+    // The caller wants to know whether `node` will soon appear in the catalog, which is normally
+    // true of a living member of the gossip pool. If gossip is disabled, there is nothing to wait
+    // for. This server is then the only agent, and it registers its own node before it accepts any
+    // write.
     pool.has_gossip()
         && members.values().any(|member| {
             member.status == MemberStatus::Alive && member.name.eq_ignore_ascii_case(node.as_str())

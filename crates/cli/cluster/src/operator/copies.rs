@@ -72,8 +72,8 @@ const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
 /// The exit code if the command could not do its work.
 const EXIT_FAILED: u8 = 1;
-/// The exit code if replicated data differs between two datacenters, or if something would keep a
-/// datacenter from becoming the primary.
+/// The exit code if replicated data differs between two datacenters, or if a dry run finds
+/// something that would keep a datacenter from becoming the primary.
 const EXIT_FINDINGS: u8 = 2;
 
 fn decode<T: DeserializeOwned>(value: Value, failure: &str) -> Result<T, Failure> {

@@ -89,13 +89,13 @@ fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
 ///
 /// While Consul takes the writes, this Tribune cluster is in the mode `withdrawn`: read-only, and
 /// hidden from Consul's agents. Those writes reach Tribune only when a backup of Consul's data is
-/// restored here. So this function requires that a backup was restored, and that the backup was not
-/// taken before the cluster withdrew.
+/// restored here. So in that mode, this function requires that a backup was restored, and that the
+/// backup was not taken before the cluster withdrew.
 ///
 /// To see which came first, we compare the Raft index of the backup with the index at which the
 /// cluster withdrew. The two are comparable, because a migration in either direction carries the
-/// index over. A cluster that was rebuilt from scratch has lost its old index, so it accepts
-/// practically any backup.
+/// index over. A cluster that was rebuilt from scratch has lost its old index, so practically any
+/// backup passes this comparison.
 fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     if !report.has_leader {
         return Err(Failure::text(

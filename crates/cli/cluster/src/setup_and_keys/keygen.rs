@@ -17,7 +17,7 @@ share.
     ..Command::LOCAL
 };
 
-/// Prints a new gossip encryption key, in the same format as `consul keygen`.
+/// Prints a new gossip encryption key: 32 random bytes in base64, on one line.
 ///
 /// Source: Consul's responses, as recorded in transcripts/cli/event.txt, which also covers
 /// `keygen`.

@@ -156,8 +156,8 @@ pub(super) async fn run(
     let mut lost = pin!(lost);
     let mut is_lost = false;
     // The time at which to send SIGKILL to the child program, or `None` if that is not planned. It
-    // is set when we ask the program to stop, either because we have received a signal or because
-    // we have lost the lock.
+    // is set when we ask the program to stop, either because we have received SIGINT or SIGTERM, or
+    // because we have lost the lock.
     let mut kill_at = None;
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {

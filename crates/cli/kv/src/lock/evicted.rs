@@ -28,8 +28,8 @@ const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// If a lock's key is deleted, the holder loses the lock, but may still be running the program that
 /// the lock protected. A waiting process remembers the holder's session from its last read of the
-/// key, and does not start its own program until that session has ended. This is the interval at
-/// which it polls the session.
+/// key. Before it starts its own program, it waits up to `EVICTION_WAIT_MAX` for that session to
+/// end. This is the interval at which it polls the session.
 ///
 /// A holder also deletes the key when it releases the lock normally. The interval is short so that
 /// the wait does not slow down those ordinary handovers.

@@ -118,8 +118,8 @@ impl Semaphore {
     }
 
     /// Removes holders from the semaphore that have gone away without releasing it. A holder is
-    /// removed only once its session has ended and the session's lock-delay has passed. Until then,
-    /// it could still be running the program that the semaphore protects.
+    /// normally removed only once its session has ended and the session's lock-delay has passed.
+    /// Until then, it could still be running the program that the semaphore protects.
     async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
             // Each holder of the semaphore locks a KV key of its own, and that key is gone for

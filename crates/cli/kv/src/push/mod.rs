@@ -417,8 +417,8 @@ fn nothing_written(why: &str) -> Failure {
 /// directory that `kv push` has uploaded. A difference means that someone else has changed a key
 /// since the upload.
 ///
-/// We cannot leave this comparison to the servers. `kv push` has sent them only the files that had
-/// changed, so they do not know the whole directory.
+/// We cannot leave this comparison to the servers. `kv push` normally sends them only the files
+/// that have changed, so they do not know the whole directory.
 fn require_values(
     requests: &Requests,
     prefix: &str,

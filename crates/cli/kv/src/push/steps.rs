@@ -201,9 +201,10 @@ fn report_end(
         // All steps have succeeded, and the new values are in the KV store. Call `applied::wait`
         // with a timeout of zero, just to print which nodes have applied them.
         //
-        // That function can also check that nobody has overwritten the values, if it is told how
-        // many keys were written. The servers have already watched for overwrites between the
-        // steps, so pass 0 to skip that check.
+        // Given the number of keys in a write, the servers check whether a later write has changed
+        // any of them. If so, they count only the nodes that are at exactly the write's index. We
+        // do not need that check, because the servers fail a rollout whose keys are overwritten
+        // while it runs. So pass 0 as the number of keys.
         _ => {
             let written = Some(Written {
                 index: rollout.written,

@@ -21,7 +21,8 @@ use tribune_yaml::Parser;
 const REPAIRS_MIN: usize = 256;
 /// Limits the total bytes that are parsed for one YAML file. Our parser rejects some syntax that
 /// libyaml accepts. `ValidYaml::new` rewrites one such place at a time, and parses the whole file
-/// again after each rewrite, which could take very long for a large file.
+/// again after each rewrite, which could take very long for a large file. The first `REPAIRS_MIN`
+/// rewrites are allowed even if they exceed this limit.
 const PARSED_BYTES_MAX: usize = 128 << 20;
 /// The deepest nesting of maps and lists that the parser accepts. This bounds its memory use.
 const NESTING_MAX: usize = 10_000;

@@ -40,7 +40,8 @@ on as for a load balancer whose mesh_service is the source.
 };
 
 /// `why connection` connects to the proxies of a service, to verify their certificates and to ask
-/// whether they can reach their applications. It tests at most this many proxies of each service.
+/// whether they can reach their applications. It tests at most this many proxies of the calling
+/// service, and of each service or subset to which the call is routed.
 const PROBES_MAX: usize = 3;
 
 /// Why `why connection` stops at one of the checks that it makes along the path of a call.

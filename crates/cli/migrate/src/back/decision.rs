@@ -184,7 +184,8 @@ pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool
             // unreachable, so we cannot ask them whether they have joined.
             //
             // But `migrate back` lets them join only after it has put Tribune into
-            // `Mode::Withdrawn`. If Tribune is in any other mode, they have not joined.
+            // `Mode::Withdrawn`. If Tribune is in any other mode, we assume that they have not
+            // joined.
             Contact::Silent => mode != Mode::Withdrawn,
         },
         Progress::Undoing => match contact {
