@@ -186,7 +186,7 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
 /// A process that knows of a leader is preferred, because it is already working in the cluster. If
 /// both or neither do, the one with the lower `boot_count` is preferred. That counter is stored in
 /// the data directory and rises at each start, so a process that was started from a copy of a
-/// running server has the higher count.
+/// running server normally has the higher count.
 ///
 /// # Errors
 /// Returns [`Fatal::Copied`] if the other process is preferred, so that this one must stop.

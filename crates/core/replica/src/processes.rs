@@ -77,8 +77,8 @@ impl Processes {
     /// the random id that the sender chose at startup.
     ///
     /// Two processes can use the same Raft id, for example if a data directory was copied. The
-    /// process that was heard first keeps the id for as long as it sends messages. Returns false if
-    /// the sender is the other process, whose message must be ignored.
+    /// process that was heard first normally keeps the id for as long as it sends messages. Returns
+    /// false if the sender is the other process, whose message must be ignored.
     pub fn hear(&mut self, server: u64, process: u64, now: Duration) -> bool {
         match self.accepted.get_mut(&server) {
             Some(current) if current.id == process => current.heard_at = now,

@@ -86,8 +86,9 @@ impl DriverState {
     }
 
     /// Returns the names of the cluster's members if they have changed since the previous call, so
-    /// that the caller can log the change. Returns `None` while the cluster has only one server,
-    /// because that list would tell the operator nothing.
+    /// that the caller can log the change. Returns `None` during a membership change. Also returns
+    /// `None` while the cluster has only one server, because that list would tell the operator
+    /// nothing.
     pub fn changed_names(&mut self, view: &View, members: &Members) -> Option<MemberNames> {
         if members.is_changing() {
             return None;

@@ -39,7 +39,7 @@ struct TokenReport {
     node: NodeName,
     /// The value of `ReportedTokens::round` when this report arrived. That counter rises whenever a
     /// restore of a backup asks all agents to report their ACL tokens again. A report with a lower
-    /// value than the counter is therefore outdated.
+    /// value than the counter is therefore outdated, unless its agent has left the gossip pool.
     round: u64,
     fingerprints: Vec<u64>,
 }
@@ -83,9 +83,9 @@ impl ReportedTokens {
     /// Returns the hashes of the ACL tokens that agents use, so that restoring a backup can keep
     /// those tokens.
     ///
-    /// A restore first asks all agents to report their tokens again. The result also names each of
-    /// `agents` that has not answered yet, and whose tokens may therefore be missing. This list of
-    /// names is cut off at `NAMES_BYTES_MAX`.
+    /// A restore can first ask all agents to report their tokens again. The result also names each
+    /// of `agents` that has not answered yet, and whose tokens may therefore be missing. This list
+    /// of names is cut off at `NAMES_BYTES_MAX`.
     pub fn reports(&self, agents: Vec<KnownAgent>) -> TokenReports {
         let round_by_node: SortedMap<_, _> = self
             .latest

@@ -165,12 +165,13 @@ impl Leader {
         // Collect the leader's periodic commands that are due. Two conditions hold some of them
         // back:
         //
-        // - Ending expired sessions and storing network coordinates change the data of clients, so
-        //   both wait while the cluster refuses writes.
+        // - Commands that change the data of clients, such as ending expired sessions or storing
+        //   network coordinates, wait while the cluster refuses writes.
         // - Storing network coordinates, registering this server in the catalog and writing no-op
         //   entries use disk space and can be postponed, so they wait while space is low.
         //
-        // Commands that clean up old data, or that cancel a stalled restore, are always proposed.
+        // Neither condition holds back the commands that clean up after deleted keys, or that
+        // cancel a stalled restore.
         let has_ample_space = disk_space == DiskSpace::Ample;
         let mut commands = Vec::new();
         if accepts_writes {
@@ -305,7 +306,7 @@ impl Leader {
     }
 }
 
-/// The data that only the leader holds. All of it is reset when this server begins to lead.
+/// Data that only the leader holds. All of it is reset when this server begins to lead.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderState {
     /// The deadlines of sessions.
@@ -331,8 +332,8 @@ pub(crate) struct LeaderState {
     /// expired tokens. They also hold the agents' statistics on which ACL rules each token has
     /// used.
     pub acl: acl::AclTasks,
-    /// Hashes of the ACL tokens that each agent says it uses. Restoring a backup keeps those
-    /// tokens, so that the agents are not locked out.
+    /// Hashes of the ACL tokens that each agent says it uses. Restoring a backup normally keeps
+    /// those tokens, so that the agents are not locked out.
     pub tokens: agent_tokens::ReportedTokens,
     /// The requests that this leader is passing on from clients to the agents of other nodes.
     pub relays: relay::Relays,

@@ -510,8 +510,8 @@ fn register_member(member: &PoolMember, datacenter: &str, replaces_node: bool) -
         address: member.address.to_string(),
         datacenter: datacenter.to_owned(),
         // `meta: None` marks a node that the leader has created from gossip, and that its own agent
-        // has not registered yet. Anyone who knows the shared `auto_encrypt.token` may obtain an
-        // ACL token for a node with that mark.
+        // has not registered yet. An agent that knows the shared `auto_encrypt.token` may obtain an
+        // ACL token for such a node, if it presents the node's id and the node has no services.
         //
         // If the new node replaces an existing one, store an empty map instead. Otherwise anyone
         // with the shared token could obtain an ACL token for a node that is already in use.

@@ -116,8 +116,9 @@ impl Proposals {
     /// Removes and returns the pending write whose log entry has just been applied at `index` and
     /// `term`.
     ///
-    /// Returns `None` if the applied entry came from another leader. This server has then lost the
-    /// leadership, and its pending writes are dealt with together when it steps down.
+    /// Returns `None` if no pending write matches, for example because the applied entry came from
+    /// another leader. If this server has lost the leadership, its pending writes are dealt with
+    /// together when it steps down.
     pub fn take(&mut self, index: u64, term: u64) -> Option<LoggedWrite> {
         let entry = self.in_log.first_entry()?;
         if *entry.key() != index || entry.get().term != term {

@@ -115,10 +115,10 @@ impl Pushes {
     ///
     /// - The report could not be stored.
     /// - The leader records in the replicated state which key prefixes each node syncs, and this
-    ///   node's record is not up to date yet. Each further report makes the leader retry that
-    ///   write.
+    ///   node's record is not up to date yet. If the node is in the catalog, each further report
+    ///   makes the leader retry that write.
     /// - The node has received new values in a staged rollout, and must keep showing that it is
-    ///   alive.
+    ///   alive. This applies only while at most `QUICK_NODES_MAX` nodes have the values.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
         let earlier = self.reports.remove(&node);

@@ -44,8 +44,8 @@ pub struct RateLimit {
     per_s: f64,
     burst: f64,
     /// The number of requests that the bucket allows right now. Each admitted request subtracts
-    /// one. A client that has used less than its equal share of the limit is admitted even if the
-    /// bucket is empty, so the number can become negative.
+    /// one. A client that has used less than its equal share of the limit may be admitted even if
+    /// the bucket is empty, so the number can become negative.
     available: f64,
     refilled_at: Duration,
 }

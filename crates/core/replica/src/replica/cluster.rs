@@ -146,8 +146,9 @@ fn is_young(replica: &ReplicaState) -> bool {
         .is_some_and(|root| bootstrap::is_young(root.not_before_s, clock.wall_ms, clock.now()))
 }
 
-/// Puts a new cluster in `Mode::Withdrawn` if it should not be used yet. Until an operator changes
-/// that mode, the cluster accepts no writes except restores, and hides from Consul's agents.
+/// Puts a new cluster in `Mode::Withdrawn` if it should not be used yet. Until that mode is
+/// changed, the cluster refuses ordinary writes, and hides from Consul's agents. A backup can still
+/// be restored.
 ///
 /// This is done if a server of the new cluster was started with `start_in_standby`. It is also done
 /// if a server has seen another cluster's servers in the gossip pool, even ones that are down.
@@ -284,9 +285,9 @@ fn has_prepared_queries(view: &View) -> bool {
 /// Stops this server if its own cluster is new and holds no user data, while the gossip pool
 /// contains an established cluster.
 ///
-/// This happens if this server is configured to bootstrap a cluster, and has lost its disk. After
-/// the restart it knows no other servers, so it starts a second, empty cluster beside the one that
-/// it belonged to.
+/// This can happen if this server is configured to bootstrap a cluster, and has lost its disk.
+/// After the restart it knows no other servers, so it may start a second, empty cluster beside the
+/// one that it belonged to.
 ///
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.

@@ -110,8 +110,8 @@ impl ReplicatedLog {
             consensus.apply_members(&change)?;
         }
         // Tell Raft about the snapshot on disk, so that it can offer the snapshot to followers.
-        // Skip this if the snapshot is in the old data format, which a follower may be unable to
-        // load. This server then writes a new snapshot when a follower needs one.
+        // Skip this if the snapshot is in the old data format, because only the current format may
+        // be offered. This server then writes a new snapshot when a follower needs one.
         let is_current_format = format == DataFormat::Two;
         let has_snapshot = snapshot.index > 0;
         if has_snapshot && is_current_format {
@@ -159,9 +159,11 @@ impl ReplicatedLog {
     ///
     /// Two things are added to the messages:
     ///
-    /// - A heartbeat gets a hash of the state, so that servers can detect divergence.
-    /// - A message that offers a snapshot gets the remaining time of each lock delay. The follower
-    ///   needs this list, because it will never apply the log entries that started those delays.
+    /// - Heartbeats and their responses get a hash of the state, so that servers can detect
+    ///   divergence.
+    /// - A message that offers a snapshot gets the remaining times of the lock delays, up to a size
+    ///   limit. The follower needs this list, because it will never apply the log entries that
+    ///   started those delays.
     pub fn poll(&mut self, now: Duration) -> ConsensusOutput {
         let mut output = self.consensus.poll(self.apply.at());
         if output.messages.is_empty() {

@@ -16,9 +16,7 @@ pub enum Priority {
     List,
     /// A read that needs the leader, and returns few rows.
     Read,
-    /// A blocking query that has just arrived. It ranks above `Read`, because refusing it would
-    /// hardly reduce the load: a client that watches data sends its query in a loop, and would just
-    /// send it again.
+    /// A blocking query that has just arrived. Refusing it makes its client send the query again.
     Watch,
     Write,
     /// A request that keeps services and locks correct: renewing or destroying a session, an

@@ -148,8 +148,9 @@ pub enum SignalOutcome {
     Done,
     /// A reply without data, whose meaning depends on the request:
     ///
-    /// - `SessionRenew`: the session does not exist.
+    /// - `SessionRenew`: the session does not exist, or is about to be destroyed.
     /// - `TransferLeadership`: no server can take over the leadership.
+    /// - `Relay::Answer`: the leader no longer holds the request, or the answer is too large.
     /// - `Report`, in which a node says which version of the KV keys its local files have: the
     ///   leader wants another report soon, for example because it could not store this one. That is
     ///   not an error, despite the name of this variant.

@@ -26,10 +26,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     last_error_at: Duration,
-    /// The counts of the calls that have failed in a row since the last successful call. This adds
-    /// up the reports from the proxies of both the calling and the called service. Use
-    /// `Counts::errors` to get the number of failed calls, because both proxies may have counted
-    /// the same failure.
+    /// The counts of the calls that have recently failed in a row. This adds up the reports from
+    /// the proxies of both the calling and the called service. Use `Counts::errors` to get the
+    /// number of failed calls, because both proxies may have counted the same failure.
     streak: Counts,
     outage: Option<Outage>,
 }

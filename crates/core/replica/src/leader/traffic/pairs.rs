@@ -146,9 +146,9 @@ impl Pairs {
     /// Records a (caller, called service) pair that the called service's proxy has reported.
     /// Returns the key under which to count the calls.
     ///
-    /// If the pair is new and `pairs_max` pairs are already stored, the key has `*` as the caller.
-    /// If there is no room for that key either, because `PAIRS_WITH_WILDCARDS_MAX` pairs are
-    /// stored, both names in the key are `*`.
+    /// If the pair is new and `pairs_max` pairs are already stored, or if a name is too long, the
+    /// key has `*` as the caller. If that key cannot be stored either, for example because
+    /// `PAIRS_WITH_WILDCARDS_MAX` pairs are stored, both names in the key are `*`.
     pub fn receive(
         &mut self,
         now: Duration,
