@@ -24,9 +24,9 @@ pub enum DryRunRequest {
         cas: Option<Index>,
     },
     /// Asks whether a bulk write of keys under `prefix` would be refused because it conflicts with
-    /// another write. With `cas`, a change under `prefix` after that index counts as a conflict.
-    /// The request does not carry the keys and values to write, because they may be too large for a
-    /// query.
+    /// another write. With `cas`, a change under `prefix` after that index counts as a conflict,
+    /// unless the key is in use as a lock. The request does not carry the keys and values to write,
+    /// because they may be too large for a query.
     Push { prefix: Key, cas: Option<Index> },
 }
 
@@ -52,8 +52,8 @@ impl DryRunRequest {
     ) -> Result<Vec<KeyDiff>, Refusal> {
         // A dry run tells the client whether an undo or a bulk write of keys would be refused, for
         // example because another bulk write to the same keys is in progress. The real write makes
-        // those checks only from the log format `LEVEL_SAFETY` on. Before that, a dry run could not
-        // predict the write's outcome, so refuse the dry run.
+        // some of those checks only from the log format `LEVEL_SAFETY` on. Before that, a dry run
+        // could not predict the write's outcome, so refuse the dry run.
         if !tables.has_safety_rules() {
             return Err(Refusal::Level {
                 have: tables.system.level.0,

@@ -105,8 +105,8 @@ pub(crate) fn answer(
     }
 }
 
-/// Returns the index that a query for all keys under `prefix` would report in `X-Consul-Index`,
-/// without building the response. The cost still grows with the number of keys under `prefix`.
+/// Returns the blocking-query index of the keys under `prefix`, without building the list of those
+/// keys. The cost still grows with the number of keys under `prefix`.
 pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
     let newest = tables.scan(prefix).map(|row| row.modify_index).max();
     prefix_index(tables, prefix, newest)

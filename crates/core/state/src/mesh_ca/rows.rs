@@ -105,7 +105,7 @@ impl ConnectTables {
         self.roots.iter().find(|root| root.active)
     }
 
-    /// Returns all roots, the oldest first.
+    /// Returns all roots, normally the oldest first.
     pub fn roots(&self) -> &[Arc<CaRoot>] {
         &self.roots
     }
@@ -133,7 +133,7 @@ impl ConnectTables {
             // restoring a backup with those roots would look like a return to an older state of the
             // new CA, whose roots would then stay trusted.
             //
-            // `holds_ms` has a `LeafKind::Agent` entry for each root that has signed this
+            // The `LeafKind::Agent` entries in `holds_ms` name roots that have signed this
             // datacenter's agent certificates. `was_own_root` relies on those entries, so remove
             // them.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;

@@ -67,8 +67,8 @@ pub struct ReceivedCalls {
     pub late_errors: u64,
     /// The time until the headers of each response arrived. The histogram is empty for TCP.
     pub latencies: Latencies,
-    /// The reason for the most recent failure in which the destination's proxy had no response to
-    /// pass back to the caller.
+    /// The most recent cause of a failure that the destination's proxy has recorded, such as a
+    /// timeout.
     pub cause: Option<FailureCause>,
 }
 
@@ -88,8 +88,8 @@ pub struct SentCalls {
     /// from the counts which that proxy reports.
     pub unreached: u64,
     /// The number of calls that the calling service's proxy sent to the destination's proxy, but
-    /// for which it got no complete response. The destination's proxy counts these calls as
-    /// received, so the leader must not add them to the number of requests again.
+    /// for which it got no complete response. The destination's proxy normally counts these calls
+    /// as received, so the leader must not add them to the number of requests again.
     pub unanswered: u64,
     /// The cause of the most recent failure.
     pub cause: Option<FailureCause>,

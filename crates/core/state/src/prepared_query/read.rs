@@ -54,8 +54,7 @@ pub(crate) fn answer(
     };
     let row = row.ok_or(PreparedError::NotFound)?;
     // Check the token's permission to read this prepared query. `need` returns `None` for a query
-    // that has no name and is not a template. As in Consul, anyone who knows the id of such a query
-    // may read it.
+    // that has no name and is not a template. Anyone who knows the id of such a query may read it.
     if !is_management && let Some(need) = row.need(Access::Read) {
         permissions
             .require(need)

@@ -52,8 +52,8 @@ pub enum PushQuery {
     /// accident rather than deleted on purpose.
     Origin(Key),
     /// Returns the keys under the given prefix that are in use as locks or semaphores. Bulk writes,
-    /// resets to earlier values and partial restores skip these keys, so that they do not disturb
-    /// the programs that hold the locks.
+    /// resets to earlier values and partial restores leave these keys unchanged, so that they do
+    /// not disturb the programs that hold the locks.
     Held(Key),
 }
 

@@ -15,8 +15,8 @@ use crate::{Index, Key, Refusal};
 /// rolled out to the nodes.
 ///
 /// If `cas` is given, also refuses the write if a key under the prefix has changed after that
-/// index. The `cas` check ignores keys that are in use as locks, because a bulk write never
-/// overwrites those.
+/// index. The `cas` check ignores keys that are in use as locks, because a bulk write normally
+/// skips those.
 pub(crate) fn allow_push(tables: &Tables, prefix: &Key, cas: Option<Index>) -> Result<(), Refusal> {
     let target = KeyOrPrefix::prefix(prefix.clone());
     require_no_rollout(tables, &target)?;

@@ -87,8 +87,8 @@ pub enum PushCommand {
     /// empty set removes the node's record.
     Follow(Vec<(NodeName, BTreeSet<Key>)>),
     /// The last command of an atomic write of many keys, which applies the whole write. It is the
-    /// check-and-set form of `Finish`: the write is refused if any key under `prefix` has changed
-    /// after the index `cas`.
+    /// check-and-set form of `Finish`: the write is refused if a key under `prefix` has changed
+    /// after the index `cas`. Keys that are in use as locks do not count.
     FinishIf {
         id: u64,
         prefix: Key,
@@ -155,9 +155,9 @@ pub(crate) fn apply(
 /// Applies one command of a bulk KV write, and returns the number of keys for the client's
 /// response.
 ///
-/// - `Finish` and `FinishIf` submit the complete write, and return the number of keys in it. They
-///   do so even if the values are first tried on a few nodes (a staged rollout), and are stored
-///   only later.
+/// - `Finish` and `FinishIf` submit the complete write, and return the number of keys that it
+///   changes. They do so even if the values are first tried on a few nodes (a staged rollout), and
+///   are stored only later.
 /// - `Stop` cancels a staged rollout, and returns the number of keys that get their old values
 ///   back.
 /// - All other commands return 0.

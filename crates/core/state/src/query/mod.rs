@@ -178,8 +178,7 @@ pub struct Answer {
     pub body: Body,
     /// True if ACLs removed rows from the answer. Serde skips this field. Instead, `encode_answer`
     /// appends one byte if it is true, so an unfiltered answer keeps the encoding that agents
-    /// without ACL support understand. Those agents reject a filtered answer, which is one reason
-    /// why all agents must be upgraded before access control is turned on.
+    /// without ACL support understand.
     #[serde(skip)]
     pub is_filtered: bool,
 }

@@ -16,9 +16,9 @@ pub(super) struct ChangeLog {
     /// `rows` lists every row that has changed after the index `floor`. Older changes may be
     /// missing.
     pub floor: Index,
-    /// The log index of the latest write that originated in this datacenter, for the kind of data
-    /// that this log covers, such as ACL objects. Changes that were replicated from another
-    /// datacenter do not raise it.
+    /// The log index that other datacenters are told is this datacenter's latest write, for the
+    /// kind of data that this log covers, such as ACL objects. A restore or recovery counts as a
+    /// write. Ordinary KV writes do not raise this index, because the KV table has its own.
     pub last: Index,
 }
 

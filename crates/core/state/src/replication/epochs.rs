@@ -85,7 +85,8 @@ impl Epochs {
     }
 
     /// Returns a version vector of this datacenter's own writes up to the index `last`. The vector
-    /// has one entry for each Raft leader, with the highest index that the leader wrote.
+    /// has one entry for each recent Raft leader, with the highest index that the leader wrote.
+    /// Older leaders share entries.
     ///
     /// Leaders that were elected after `last` are left out, because they made none of those writes.
     /// If they were included, a datacenter that fetched the vector before an election would seem to

@@ -56,14 +56,15 @@ pub struct Claim {
     /// Proof that this announcement of a new primary datacenter is genuine. Each element is a hash
     /// of the announcement together with the secret of one ACL token that the new primary knows.
     /// Another datacenter accepts the announcement if it can compute one of these hashes from its
-    /// own replication token, or from a token with `acl:write`.
+    /// own replication token, or from a token with `acl:write`. The anonymous token does not count,
+    /// because its secret is public.
     pub proofs: BTreeSet<SecretProof>,
 }
 
 /// A hash that a datacenter sends when it announces that it has become the primary. It proves that
 /// the sender knows the secret of an ACL token, without revealing the secret. A receiver trusts the
-/// announcement if the token is its own replication token or has `acl:write`, because an outsider
-/// would not know such a secret.
+/// announcement if an outsider would not know that secret, for example because it belongs to the
+/// receiver's own replication token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretProof([u8; 32]);
