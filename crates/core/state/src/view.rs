@@ -284,8 +284,8 @@ impl View {
     }
 
     /// Returns the index that clients see for the last applied log entry: its Raft index plus the
-    /// offset `index_base`. Restoring a backup raises that offset, so that later writes get higher
-    /// indexes than the restored rows have.
+    /// offset `index_base`. Restoring a backup raises that offset if necessary, so that later
+    /// writes get higher indexes than the restored rows have.
     pub fn index(&self) -> Index {
         Index(self.tables.system.index_base + self.at.0)
     }

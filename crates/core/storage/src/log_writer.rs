@@ -240,8 +240,8 @@ impl<D: Disk> LogWriter<D> {
         self.retry_append(now, emit)
     }
 
-    /// Appends an empty record to the log. Call this at shutdown, after all other threads have
-    /// stopped writing to the log's directory.
+    /// Appends an empty record to the log, unless its last record is one already. Call this at
+    /// shutdown, after all other threads have stopped writing to the log's directory.
     ///
     /// A record is written only after the previous one has been synced, so the empty record proves
     /// that the last batch of entries was complete. If the next start finds that batch damaged, it

@@ -7,8 +7,9 @@ use crate::disk::DiskError;
 /// The size of the first segment: small, so that a new server accepts writes quickly.
 pub const SEGMENT_BYTES_FIRST: u64 = 1 << 20;
 
-/// The maximum size of a segment, which is one file of the log. Each segment is twice as long as
-/// the one before, up to this size.
+/// The normal maximum size of a segment, which is one file of the log. A segment is normally twice
+/// as long as the one before, up to this size. A single record that needs more room gets a larger
+/// segment.
 ///
 /// The size is limited for two reasons. Crash recovery reads a whole segment into memory. And even
 /// a small disk must have room for two segments, because the next one is created before the current
@@ -97,8 +98,8 @@ pub enum Obstacle {
     ReadOnly,
 }
 
-/// Why the log in a data directory cannot be opened. A failed attempt leaves the log and the
-/// snapshots unchanged, but may have deleted temporary files that an earlier run left behind.
+/// Why the log in a data directory cannot be opened. If the log is found to be damaged, it and the
+/// snapshots are left unchanged, but temporary files from an earlier run may have been deleted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     #[error(transparent)]

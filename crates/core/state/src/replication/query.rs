@@ -104,9 +104,9 @@ pub struct SourceChanges {
     /// The rows that were deleted recently in the answering datacenter, each with the write that
     /// deleted it.
     ///
-    /// The answering datacenter may have lost a row in a restore, while the receiver of this reply
-    /// still has it. If a client then deletes that row, the row is listed here all the same, so
-    /// that the receiver deletes it too.
+    /// The answering datacenter may have lost an ACL token, policy or role in a restore, while the
+    /// receiver of this reply still has it. If a client then deletes that object, it is listed here
+    /// all the same, so that the receiver deletes it too.
     pub deleted: Vec<(RowId, EpochIndex)>,
     /// The intentions that were recently deleted in the answering datacenter, each with the write
     /// that deleted it. Only a reply that contains all rows (`is_complete`) has this list.

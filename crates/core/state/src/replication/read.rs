@@ -304,7 +304,7 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
 /// prefix, the reply also says what was erased, and where the history is disabled.
 ///
 /// A reply with only the changed rows does not need that information. After an operator erases or
-/// disables history, the next reply always contains all rows.
+/// disables history, the next request for changes is answered with all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;

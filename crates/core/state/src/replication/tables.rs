@@ -53,14 +53,14 @@ pub struct CopyTables {
     /// The keys and prefixes whose old values were purged most recently, each with the index of the
     /// purge. Datacenters that replicate these keys purge their old values too.
     pub(super) purges: Table<KeyOrPrefix, Index>,
-    /// The last 10,000 tokens that were deleted in this datacenter. They are remembered so that
-    /// replication cannot bring a revoked token back.
+    /// The global ACL tokens that were deleted most recently in this datacenter, up to 10,000. They
+    /// are remembered so that replication cannot bring a revoked token back.
     pub(super) revoked: RecentRows,
     pub(super) deleted_intentions: Table<IntentionId, Deletion>,
-    /// The time at which each auth method was last deleted in this datacenter, in milliseconds
-    /// since 1970, by the method's name in lower case. If replication later delivers a token that a
-    /// deleted method had issued, this table shows that the token must be revoked. A restore keeps
-    /// the table, so that those tokens stay revoked.
+    /// The time at which each recently deleted auth method was last deleted in this datacenter, in
+    /// milliseconds since 1970, by the method's name in lower case. If replication later delivers a
+    /// token that a deleted method had issued, this table shows that the token must be revoked. A
+    /// restore keeps the table, so that those tokens stay revoked.
     pub(super) deleted_methods: Table<String, u64>,
     /// The index of the last command that erased old values of KV keys, or changed how many old
     /// values are kept. Datacenters that replicate the keys must hear of such a command, but it
@@ -412,8 +412,8 @@ impl CopyTables {
         })
     }
 
-    /// True if the token is among the last 10,000 that were deleted in this datacenter. Replication
-    /// asks this so that it does not bring a revoked token back.
+    /// True if this datacenter remembers that the token was revoked. It remembers up to 10,000
+    /// global tokens. Replication asks this so that it does not bring a revoked token back.
     ///
     /// Comparing version vectors is not enough for that. For example, if the primary restores a
     /// backup that stores no versions, a revoked token in that backup looks like a new write.

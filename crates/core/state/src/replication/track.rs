@@ -150,9 +150,9 @@ fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index
 /// Records a local change of a row for replication. Returns true if the caller must wake the
 /// blocking queries of the datacenters that replicate from this one.
 ///
-/// Waking them once per Raft entry is enough, so the result is true only for the first row that an
-/// entry changes. It is always false for KV keys, because every KV write wakes those queries
-/// anyway.
+/// Waking them once per Raft entry is enough, so the result is true only for the first ACL object
+/// and the first configuration entry that a Raft entry changes. It is always false for KV keys,
+/// because a write to a key already wakes the queries that replicate it.
 fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
     let is_copied = stream.is_some();

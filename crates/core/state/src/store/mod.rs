@@ -148,8 +148,8 @@ pub struct AppliedEntry {
     /// The result to return to whoever proposed the entry.
     pub outcome: Outcome,
     /// The index that clients see for this entry: its Raft index plus an offset. Restoring a backup
-    /// raises the offset (`index_base`), so that later writes get higher indexes than the restored
-    /// rows have.
+    /// raises the offset (`index_base`) if necessary, so that later writes get higher indexes than
+    /// the restored rows have.
     pub index: Index,
     /// The changes that the entry made.
     pub events: Vec<Event>,

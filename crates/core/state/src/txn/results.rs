@@ -21,7 +21,8 @@ pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 pub const RESULT_BYTES: usize = 160;
 
 /// Says whether the rows that a transaction returns are collected. A client that waits for the
-/// response needs them, but a server that replays its log after a restart does not.
+/// response needs them. A server that replays its log after a restart needs them only if a retry of
+/// the write may have to be answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answers {
     /// Results are stored, so that they can be sent to the client.
@@ -80,10 +81,10 @@ impl Results {
 
     /// Adds all keys under `prefix` to the transaction's results.
     ///
-    /// When a server replays its log after a restart, no client is waiting for the response
-    /// (`Answers::Counted`), so the rows are not collected. Their number and total size are still
-    /// added up, because a transaction whose response is too large must fail on every server alike.
-    /// Both figures are cached, so that reading the same prefix again needs no second scan.
+    /// If nobody needs the response (`Answers::Counted`), the rows are not collected. That can be
+    /// the case when a server replays its log after a restart. Their number and total size are
+    /// still added up, because a transaction whose response is too large must fail on every server
+    /// alike. Both figures are cached, so that reading the same prefix again needs no second scan.
     ///
     /// # Errors
     /// Fails if the response becomes too long, like [`Results::push`].

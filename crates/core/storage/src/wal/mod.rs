@@ -133,7 +133,7 @@ impl<D: Disk> Wal<D> {
 
     /// Makes a batch durable, normally with one write and one sync.
     ///
-    /// If the disk is full, the log gains room by deleting a dummy file that it keeps for this
+    /// If the disk is full, the log may gain room by deleting a dummy file that it keeps for this
     /// purpose. So check [`Wal::is_space_low`] after each batch, and while that is true, admit only
     /// commands that free space.
     ///
@@ -265,7 +265,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// A server may have crashed after saving a snapshot from the leader, but before discarding its
     /// outdated log entries. Recovery has then discarded the entries in memory, and this appends a
-    /// record that says so. In every case, the log afterwards ends with an empty record, which
+    /// record that says so. A log that has any records afterwards ends with an empty one, which
     /// tells the next recovery that all earlier records were synced.
     fn persist_recovery(&mut self) -> Result<(), AppendError> {
         if self.state.reset_due {

@@ -17,7 +17,7 @@ pub(super) struct HeaderChanges {
 
 impl HeaderChanges {
     /// Merges several sets of header edits, such as those of a router and of a splitter, into one.
-    /// The result has the same effect as applying the sets in `layers` one after the other.
+    /// The sets in `layers` apply in the given order, so a later set can override an earlier one.
     pub fn of<'a>(layers: impl Iterator<Item = &'a HeaderEdits>) -> HeaderChanges {
         let mut changes = HeaderChanges::default();
         for edits in layers {

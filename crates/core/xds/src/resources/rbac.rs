@@ -26,7 +26,7 @@ use crate::messages::{Permission, Principal, Principals, Rbac, StringMatcher, me
 ///
 /// In Envoy's form, each allow rule must repeat all deny rules before it, so the output grows
 /// quadratically. A longer list is therefore split into halves, which are translated separately.
-/// Intentions that people write by hand stay below this limit.
+/// Intentions that people write by hand normally stay below this limit.
 const FLAT_RUNS_MAX: usize = 16;
 
 /// Translates the intentions of one service into Envoy RBAC policies. Envoy allows a call only if

@@ -137,7 +137,8 @@ pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
 /// both paths alike. The new route answers such requests with status 400.
 ///
 /// Its pattern accepts any number of slashes, and so matches `/admin` too. Place it after `route`,
-/// so that `route` gets those requests first. Returns `None` if `route` matches every path.
+/// so that `route` gets those requests first. Returns `None` if `route` has the prefix `/`, which
+/// matches every path.
 fn refusal_of_extra_slashes(route: &Route) -> Option<Route> {
     let condition = route
         .r#match
