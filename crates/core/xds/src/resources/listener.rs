@@ -506,12 +506,10 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
         // The proxy was deregistered, so it must stop accepting incoming calls. Envoy closes the
         // old listeners whose names start with one of `prefixes`, so add one more prefix:
         //
-        // - If the proxy acts for a service (`identities`), close its listeners for exposed HTTP
-        //   paths. A sidecar's upstream listeners stay open, so that its application can still make
-        //   outgoing calls.
-        // - Otherwise, close all listeners, with the empty prefix that matches every name. This is
-        //   also how the listeners of an ingress gateway are closed, because its `plan` is empty
-        //   here.
+        // - If `plan` names a service that the proxy acts for (`identities`), close the listeners
+        //   for exposed HTTP paths. A sidecar's upstream listeners stay open, so that its
+        //   application can still make outgoing calls.
+        // - Otherwise, close all listeners, with the empty prefix that matches every name.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {
