@@ -30,11 +30,11 @@ pub struct Snapshot {
     /// time, and a new client waits for its first listeners and clusters.
     pub is_loading: bool,
     /// True if the agent has deliberately left some resources out of this snapshot. For example, a
-    /// proxy whose ACL token was revoked may still be accepting calls, so it gets new intentions
-    /// but no other updates.
+    /// proxy whose ACL token was revoked may still be accepting calls, so it must still get new
+    /// intentions.
     ///
-    /// The included resources are sent without waiting for the missing ones. The client keeps its
-    /// old versions of the missing resources, so that it can go on working.
+    /// The included resources are normally sent without waiting for the missing ones. The client
+    /// keeps its old versions of the missing resources, so that it can go on working.
     pub(crate) is_partial: bool,
     /// Allows some listeners to be removed even if this snapshot is incomplete (`is_partial`).
     ///

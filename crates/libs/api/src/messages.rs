@@ -225,7 +225,7 @@ pub const SIDECAR_ID: &str =
 pub const SIDECAR_PORTS_USED: &str = "no free port for the sidecar: all of its range are in use";
 
 // The texts that Consul uses as the outputs and names of checks. Source: Consul's behaviour, as
-// recorded in transcripts/agent/runs.txt.
+// recorded in transcripts/agent/runs.txt, agent/registration.txt, agent/alias.txt.
 pub const TTL_EXPIRED: &str = "TTL expired";
 pub const SIDECAR_CHECK_LISTENING: &str = "Connect Sidecar Listening";
 pub const ALIAS_NO_CHECKS: &str = "No checks found.";
@@ -347,7 +347,8 @@ pub fn ttl_output_cut(kept: &str, kept_bytes: usize, bytes: usize) -> String {
 /// The output of a TTL check that was not updated in time. It includes the check's previous output,
 /// if there was any.
 ///
-/// Source: Consul's responses, as recorded in transcripts/agent/runs.txt.
+/// Source: Consul's responses, as recorded in transcripts/agent/runs.txt, for a check without
+/// previous output.
 pub fn ttl_expired(last_output: &str) -> String {
     if last_output.is_empty() {
         return TTL_EXPIRED.to_owned();
@@ -518,7 +519,7 @@ pub fn unsupported_service_kind(kind: &str) -> String {
 // texts.
 
 /// The KV history records a reason for each change to a key. This is the default reason when a user
-/// undoes a change to KV keys and gives no reason.
+/// undoes a change to KV keys, and gives neither a reason nor an index to go back to.
 pub const UNDO_REASON: &str = "undo";
 /// The reason that an agent records in the KV history for an undo to a given index, if the user
 /// gives none. The index is appended, as in `undo to index 42`. Other undos get [`UNDO_REASON`].

@@ -35,10 +35,10 @@ pub enum Reader {
     /// `Expect: 100-continue` itself.
     #[default]
     Proxy,
-    /// The client is connected to the agent's HTTP API. Consul's API accepts characters such as `#`
-    /// as an ordinary part of a URL, but hyper does not. So `RequestLines` percent-encodes these
-    /// too before hyper parses the URL. An `Upgrade` header is ignored, because the API never
-    /// switches protocols.
+    /// The client is connected to the agent's HTTP API. That API accepts characters such as `#` as
+    /// an ordinary part of a URL, but hyper does not. So `RequestLines` percent-encodes these too
+    /// before hyper parses the URL. An `Upgrade` header is ignored, because the API never switches
+    /// protocols.
     Api,
 }
 

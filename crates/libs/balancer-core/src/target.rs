@@ -35,8 +35,8 @@ pub struct Instance {
     /// receives requests only if no other instance can take them.
     pub weight: u32,
     /// True if the instance is being drained, which means that traffic is being moved away from it.
-    /// It then receives requests only while no other instance of the service can take them, not
-    /// even one in another zone or region.
+    /// It is then selected only while no other instance of the service can take a request, not even
+    /// one in another zone or region.
     pub is_drained: bool,
     pub region: String,
     pub zone: String,

@@ -171,7 +171,7 @@ impl Subscription {
             // The rejected response contained no resources, so there is nothing to mark as
             // rejected. It may have told the client to remove some, but do not put those back into
             // `self.held`. Otherwise the same removals would be sent, and rejected, again and
-            // again. Envoy does not need a retry, because removing a resource cannot fail there.
+            // again.
             return;
         }
         self.rejection = Some(reason.to_owned());

@@ -48,8 +48,9 @@ pub const STANDBY_WARNING: &str = "the cluster is in standby, so it accepts no w
 #[serde(default, rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct TokenChanges {
-    /// The ACL tokens that survive the restore unchanged, so that the restore locks nobody out.
-    /// They include the token that requested the restore, and the tokens that running agents use.
+    /// The current ACL tokens that the restore carries over, so that their holders are not locked
+    /// out. Examples are the token that requested the restore, and the tokens that running agents
+    /// use. A token is not listed if the backup already has it with enough permissions.
     pub kept: Vec<String>,
     /// The tokens that the restore deletes.
     pub removed: Vec<String>,
@@ -64,10 +65,10 @@ pub struct TokenChanges {
     /// the restore removes or leaves with fewer permissions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreported_agents: Vec<UnreportedAgent>,
-    /// Before a restore, the agents are asked which ACL tokens they use, so that the restore can
-    /// keep those tokens. Servers with an older version of Tribune do not track which agents have
-    /// replied. This is true if the cluster has such a server. `unreported_agents` is then empty,
-    /// even if some agents did not reply.
+    /// Before a restore that could remove ACL tokens in use, the agents are asked which tokens they
+    /// use. Servers with an older version of Tribune do not track which agents have replied. This
+    /// is true if the agents were asked and the cluster has such a server. `unreported_agents` is
+    /// then empty, even if some agents did not reply.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_older_servers: bool,
     /// The name of the primary datacenter, if the backup is restored into a secondary one.
@@ -78,14 +79,15 @@ pub struct TokenChanges {
 }
 
 /// An agent that did not reply in time when it was asked, before a restore, which ACL tokens it
-/// uses. The restore keeps the tokens that agents report, so it may delete a token that this agent
-/// needs.
+/// uses. The restore relies on these replies to decide which tokens to keep, so it may delete a
+/// token that this agent needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnreportedAgent {
     pub node: String,
     /// True if the leader still has an earlier list of the ACL tokens that the agent on `node`
-    /// uses. The restore then keeps the tokens in that list, so that the agent is not locked out.
+    /// uses. The restore then normally keeps the tokens in that list, so that the agent is not
+    /// locked out.
     pub has_earlier_report: bool,
 }
 

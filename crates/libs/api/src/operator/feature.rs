@@ -37,8 +37,8 @@ pub struct FeatureGate {
     pub name: String,
     /// How mature the feature is.
     pub stage: String,
-    /// The oldest Consul version that supports this feature. The feature can be turned on only when
-    /// all servers have at least this version.
+    /// The Consul version that all servers must have for this feature. Tribune only reports this
+    /// version, and does not check it.
     pub min_version: String,
     pub default_enabled: bool,
     /// Whether this feature is on or off while any server is older than `min_version`. Tribune

@@ -52,8 +52,8 @@ pub enum Mode {
     #[default]
     Serving,
     /// The cluster is read-only, for example while its data is migrated from or to Consul. It
-    /// refuses every write except a restore, and no session expires. Unlike in the mode
-    /// `Withdrawn`, Consul's agents still recognise Tribune's servers and send them requests.
+    /// refuses ordinary writes but accepts a restore, and no session expires. Unlike in the mode
+    /// `Withdrawn`, Consul's agents can still recognise Tribune's servers and send them requests.
     Standby,
     /// The cluster refuses writes as in `Standby`. In addition, Consul's agents do not recognise
     /// Tribune's servers as servers, and so send them no requests. A new cluster starts in this

@@ -79,9 +79,9 @@ impl Selection {
         }
     }
 
-    /// Returns the nodes whose agents might be restarting. These nodes had an instance in use and a
-    /// running agent at the previous update, but are missing from `rows`, the new `health/service`
-    /// response.
+    /// Returns up to `LOOKUPS_MAX` nodes whose agents might be restarting. These nodes had an
+    /// instance in use and a running agent at the previous update, but are missing from `rows`, the
+    /// new `health/service` response.
     ///
     /// An agent that leaves the cluster for a restart takes its whole node out of the catalog,
     /// although its instances keep running. So look these nodes up in the catalog, and pass those
@@ -375,8 +375,8 @@ impl Selection {
     }
 
     /// Returns true if the service has no healthy instance in the catalog, and the balancer is
-    /// using the last known instances for a grace period. Those instances probably still work,
-    /// because only their agents are unreachable or restarting.
+    /// using the last known instances for a grace period. Those instances may still work, because
+    /// it may be only their agents that are unreachable or restarting.
     pub fn is_away(&self) -> bool {
         self.away_until.is_some()
     }

@@ -61,9 +61,9 @@ pub(super) struct Answer {
     pub exchange: Option<Rc<dyn Exchange>>,
     /// When the response must be complete.
     pub deadline: Option<Box<Deadline>>,
-    /// True if the client's connection must close after this response. That is necessary if the
-    /// request's body has not arrived in full and might never arrive, because the proxy could not
-    /// tell where the next request begins.
+    /// True if an HTTP/1 client's connection must close after this response. That is necessary if
+    /// the request's body has not arrived in full and might never arrive, because the proxy could
+    /// not tell where the next request begins.
     pub ends_connection: bool,
     /// True if the instance has cancelled the request. An HTTP/2 client's stream is cancelled too.
     pub is_cancelled: bool,
@@ -202,8 +202,8 @@ impl Worker {
         let exchange = exchange.into_inner();
         let is_body_withheld = interim.awaits_continue() && !body.has_begun();
         // The client may still be sending a request body, or tunnel data after a `CONNECT`. If the
-        // proxy responds by itself instead of forwarding the request, nobody reads that input. The
-        // connection must then be closed after the response.
+        // proxy responds by itself instead of forwarding the request, nobody reads that input. An
+        // HTTP/1 connection must then be closed after the response.
         let has_unread_input = is_connect || !body.is_complete();
         // `problem` explains a failure for the log, and is otherwise empty.
         let (mut answer, problem) = match forwarded {

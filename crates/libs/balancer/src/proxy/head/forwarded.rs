@@ -168,8 +168,8 @@ fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
 
     // Choose the list of hops whose first entry will supply the scheme and the host that the
     // original client used. `forwarded_hops` comes from the received `Forwarded` header, which can
-    // name both. Use it if that header agrees with `X-Forwarded-For`. Otherwise use `chain`, which
-    // was built from the `X-Forwarded-*` headers.
+    // name both. Use it if that header agrees with `X-Forwarded-For`. Otherwise use `chain`, in
+    // which the `X-Forwarded-*` headers take precedence.
     let most_detailed = if keeps_forwarded && !forwarded_hops.is_empty() {
         forwarded_hops
     } else {

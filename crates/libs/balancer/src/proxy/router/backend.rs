@@ -211,7 +211,8 @@ impl Family {
 
     /// Call this after a configuration reload, with `earlier`, the group of backends that `self`
     /// replaces. It copies the service instances that `earlier` has looked up in the catalog, so
-    /// that requests can be served until the catalog has been read again.
+    /// that requests can be served until the catalog has been read again. A service is skipped if
+    /// its tags, filter or datacenter have changed in the settings.
     ///
     /// Instances that were supplied through `Backend::replace` are not copied, so the caller must
     /// supply those again.
