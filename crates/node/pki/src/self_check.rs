@@ -11,8 +11,9 @@ use crate::server_port::verify_chain;
 const FLIGHTS_MAX: usize = 6;
 
 /// Tests this agent's certificate against the agent's own CA, without using the network. If the
-/// test fails, other agents that trust the same CA would refuse the certificate too, and the result
-/// explains why. Returns `None` if the test passes, or if there is no certificate or no CA to test.
+/// test fails, other agents that verify certificates against the same CA would refuse it too, and
+/// the result explains why. Returns `None` if the test passes, or if there is no certificate or no
+/// CA to test.
 pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
     let certificate = tls.settings.own.0.borrow().clone()?;
     if tls.settings.roots.is_empty() {

@@ -202,8 +202,8 @@ impl PortTls {
     ///
     /// With `auto_encrypt`, client agents get their certificates from the cluster's built-in CA
     /// instead, whose roots are `built_in`. So if `auto_encrypt` is on and the configured CAs do
-    /// not know the certificate, the built-in CA is tried as a fallback. A peer that connects as a
-    /// server must always have a certificate from a configured CA.
+    /// not know the certificate, the built-in CA is tried as a fallback. A certificate from the
+    /// built-in CA is not accepted from a peer that connects as a server.
     fn verify_peer(
         &self,
         chain: &[CertificateDer<'_>],

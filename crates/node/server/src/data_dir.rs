@@ -381,8 +381,9 @@ const MISSING_LOG_TEXT: &str = "or has no wal- file: it contains all keys, sessi
 /// Checks that no file is missing from a data directory that has an `identity.json`. A missing file
 /// is an error, unless the operator has accepted its loss with `-accept-missing`.
 ///
-/// Returns `Some(LOG_DIR)` if the server will start without its Raft log, so that the caller can
-/// log a warning and give the server a new Raft id. Otherwise returns `None`.
+/// Returns `Some(LOG_DIR)` if the server has lost its Raft log and the operator has accepted that,
+/// so that the caller can log a warning and give the server a new Raft id. Otherwise returns
+/// `None`.
 fn check_files(
     path: &Path,
     identity: &Identity,

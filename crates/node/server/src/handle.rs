@@ -50,9 +50,10 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Source: Consul 2.1 documentation, "Leave a datacenter".
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// During a migration, this cluster refuses all but stale reads while Consul's servers may have
-/// newer data. It reports that as a "no leader" error, even if it has a leader. This text is added
-/// to the error to give the real reason.
+/// During a migration, Consul's servers may have newer data than this cluster. The cluster then
+/// refuses clients' reads of data such as keys and services, unless they accept a stale answer. It
+/// reports that as a "no leader" error, even if it has a leader. This text is added to the error to
+/// give the real reason.
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
@@ -535,8 +536,9 @@ impl ClusterStatus for Server {
                     LEADER_SILENT
                 }
                 // This function explains why a client got a "no leader" error. Our test read has
-                // succeeded, so there is a leader. The real cause is a migration: this cluster
-                // refuses reads with that error while Consul's servers may have newer data.
+                // neither timed out nor failed for lack of a leader. So the real cause is a
+                // migration: this cluster refuses reads with that error while Consul's servers may
+                // have newer data.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

@@ -161,7 +161,8 @@ impl JobSender {
     }
 
     /// Adds an internal job to the queue like `send`, but does not wake a thread to process it. The
-    /// caller must process the queue itself afterwards, by calling `Turns::take`.
+    /// caller must make sure that the queue is processed afterwards, for example by calling
+    /// `Turns::take`.
     pub fn push(&self, job: ReplicaJob) {
         self.queued_bytes
             .fetch_add(JOB_FIXED_BYTES, Ordering::Relaxed);

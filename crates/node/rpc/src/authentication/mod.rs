@@ -91,9 +91,10 @@ pub struct PortAccess {
     pub certificate_refused: Notify,
     /// On a server that serves Consul's agents: the channel that receives their connections.
     consul_agents: OnceLock<mpsc::Sender<ConsulConnection>>,
-    /// Called with the address of each peer that is refused because of its certificate. It is set
-    /// only if `serve_consul_agents` is on, and lets the server tell the operator which of Consul's
-    /// agents cannot connect.
+    /// Called with the address of a Consul agent that is refused because of its certificate, or of
+    /// any peer whose certificate makes the TLS handshake fail. It is set only if
+    /// `serve_consul_agents` is on, and lets the server tell the operator which of Consul's agents
+    /// cannot connect.
     pub on_uncertified: OnceLock<Box<dyn Fn(IpAddr) + Send + Sync>>,
     datacenter: String,
     pool: Mutex<Pool>,
@@ -171,7 +172,7 @@ impl Endpoints {
         let is_from_this_machine = peer == own_ip || peer == Ipv4Addr::LOCALHOST;
         // A connection from this machine may come from any of the machine's IP addresses. So count
         // it as a match if one of `addresses` belongs to this machine. To test that, try to bind a
-        // socket to the address, which only succeeds for a local one.
+        // socket to the address, which normally succeeds only for a local one.
         is_from_this_machine
             && addresses
                 .iter()

@@ -632,9 +632,10 @@ async fn add_node(
         )
         .await;
     // Create a token for this node name only if no agent has used the name before. Otherwise a new
-    // machine could take over an existing node. The node is in the catalog either way, because the
-    // leader registers each agent that joins the gossip pool. So treat the node as unused if it has
-    // the requesting agent's id, and nobody has added metadata or services to it yet.
+    // machine could take over an existing node. Even a new node is normally in the catalog already,
+    // because the leader registers the agents that join the gossip pool. So treat the node as
+    // unused if it has the requesting agent's id, and nobody has added metadata or services to it
+    // yet.
     let is_new = match &*catalog_entry.map_err(|error| error.to_string())? {
         None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),

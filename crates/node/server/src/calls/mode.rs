@@ -98,8 +98,9 @@ pub(super) async fn call(
 }
 
 /// Carries out an operator's request, made with `-force`, to change whether the cluster accepts
-/// writes. Normally, an empty cluster may not start to accept writes until data has been migrated
-/// from Consul or restored from a snapshot. This function skips that check.
+/// writes. Normally, an empty cluster that is waiting to take over from Consul may not start to
+/// accept writes until data has been migrated or restored from a snapshot. This function skips that
+/// check.
 pub(super) async fn force(
     server: &Server,
     change: ModeChange,

@@ -25,8 +25,8 @@ use tribune_state::Caller;
 use super::LocalServer;
 
 /// When testing the link to another datacenter, the time limit for opening a connection, including
-/// the TLS handshake and the check of the gossip key. Real requests between agents use the same
-/// limit, so the test does not fail on a slow link that works in practice.
+/// the TLS handshake and the check of the gossip key. This is the longest time that agents allow
+/// for a real connection, so the test does not fail on a slow link that works in practice.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
 /// To test the link between two datacenters, this server asks other servers to try connecting
 /// across that link. This is the time limit for one such request. It allows `DIAL_TIME_MAX` for

@@ -33,8 +33,9 @@ struct ScopeHeads {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// What every other datacenter, apart from `source`, has reported about the writes that it has
-    /// seen. Each report is paired with the datacenter's name.
+    /// What the other datacenters, apart from `source`, have reported about the writes that they
+    /// have seen. Each report is paired with the datacenter's name. A datacenter that cannot give
+    /// such a report, for example because it runs an older version of Tribune, may be missing.
     ///
     /// An operator can resolve a replication conflict by overwriting rows in the datacenter
     /// `source` with ours. A third datacenter may have seen a newer write to those rows, which

@@ -145,9 +145,10 @@ pub fn report(
                     continue;
                 }
                 // This datacenter replicates the keys under `prefix`, and the caller has asked for
-                // the replication status of the keys under `wanted_prefix`. Show the status only if
-                // the caller may read the keys where the two overlap. Those are the keys under the
-                // longer prefix, which `max` returns, because one prefix starts with the other.
+                // the replication status of the keys under `wanted_prefix`. Show the status to an
+                // operator, and to a caller who may read the keys where the two overlap. Those are
+                // the keys under the longer prefix, which `max` returns, because one prefix starts
+                // with the other.
                 let permission = Resource::Key.read(prefix.as_str().max(wanted_prefix));
                 let may_read = is_operator
                     || permissions.is_some_and(|permissions| permissions.allows(permission));
@@ -223,8 +224,8 @@ pub(crate) fn is_primary_disputed(server: &Server) -> bool {
 }
 
 /// Returns a message for the replication status if other servers of this datacenter have a
-/// replication token that does not work. Only the leader fetches data from other datacenters, so
-/// replication would stop if one of those servers became the leader.
+/// replication token that does not work. Replication depends on the leader's token, so it would
+/// stop if one of those servers became the leader.
 fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
     let names = reconcile::servers_with_bad_token(server);
     if names.is_empty() {

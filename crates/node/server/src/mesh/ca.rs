@@ -325,9 +325,10 @@ pub(super) async fn store(
 
 /// Returns the cluster's latest state, which contains the CA key and certificates to sign with.
 ///
-/// If this datacenter has just become the primary, this function first creates a CA root for it.
-/// Older versions of Tribune cannot store that root, so this step is put off until all servers are
-/// upgraded. Until then, the datacenter keeps signing with the key that it used as a secondary.
+/// If this datacenter has just become the primary, this function first makes sure that it has a CA
+/// root of its own. Older versions of Tribune cannot store that change, so this step is put off
+/// until all servers are upgraded. Until then, the datacenter keeps signing with the key that it
+/// used as a secondary.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
     let can_inherit = super::is_primary(server) && view.system().level >= LEVEL_COPIES;

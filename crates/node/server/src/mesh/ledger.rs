@@ -26,9 +26,9 @@ const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// signed has expired.
 ///
 /// A failure is only logged, because signing must work even while the cluster cannot write, as
-/// during a migration or with full disks. This is safe, because removing a root takes a write too.
-/// Once writes work again, the leader records that the signing root must stay trusted for two more
-/// certificate lifetimes. That covers whatever was signed in the meantime.
+/// during a migration or with full disks. The root cannot be removed in the meantime, because that
+/// takes a write too. Once writes work again, the leader itself extends the time for which the
+/// signing root stays trusted.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
     let Some(command) = holds::before_signing(ca::context(server, view), kind) else {
         return;

@@ -83,8 +83,8 @@ pub fn run(server: Server) -> Task {
     })
 }
 
-/// In a secondary datacenter, copies the primary's CA roots, and then waits until the CA changes in
-/// either datacenter.
+/// In a secondary datacenter, copies the primary's CA roots, and then waits a limited time for the
+/// CA to change in either datacenter.
 ///
 /// In the primary datacenter, there is nothing to copy or to wait for. The function only makes sure
 /// that a newly promoted primary has a root of its own.

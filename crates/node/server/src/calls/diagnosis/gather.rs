@@ -35,8 +35,8 @@ use super::{calls, probes};
 use crate::calls::mode;
 use crate::{Server, federation_driver, mesh};
 
-/// How long a diagnosis of the cluster waits for the leader's answer. Waiting longer would not
-/// help, because the followers replace a leader that stays silent for this long.
+/// How long a diagnosis of the cluster waits for the leader's answer. With the default Raft timing,
+/// the followers normally replace a leader that stays silent for this long.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a diagnosis of the cluster waits for a leader to be elected. This allows for a second
 /// attempt after a split vote.
