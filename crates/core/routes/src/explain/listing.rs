@@ -35,8 +35,9 @@ pub struct RouteRow {
     pub steps: Vec<String>,
     pub action: String,
     pub backends: Vec<BackendRow>,
-    /// True if the route answers every request with 503, because its definition cannot be applied
-    /// safely. For example, an option that should restrict access may be invalid.
+    /// True if the route serves no traffic, because its definition cannot be applied safely. For
+    /// example, an option that should restrict access may be invalid. An HTTP route then answers
+    /// 503.
     pub closed: bool,
     pub needs_client_certificate: bool,
 }

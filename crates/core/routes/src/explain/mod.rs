@@ -243,7 +243,7 @@ impl Walk<'_> {
     /// Applies one step of the route. Returns `None` if the request continues after that step.
     fn step(&mut self, route: &Route, step: &Step) -> Option<End> {
         // Some routes apply their IP allow and deny lists to every address in `X-Forwarded-For`.
-        // The addresses of trusted proxies are exempt from that check, and the caller has already
+        // The addresses of trusted proxies need not be in an allow list, so the caller has already
         // removed them from the header of this simulated request.
         let refuses_hop =
             |value: &[u8]| forwarded_addresses(value).any(|hop| step.refuses_client(hop));

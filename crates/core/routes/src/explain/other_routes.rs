@@ -153,7 +153,7 @@ fn failed_test<'a>(condition: &'a Condition, request: &Request<'_>) -> Option<&'
 }
 
 /// Explains why the route `loser` ranks after `winner`, when both match the request. This puts
-/// `Entry::rank` into words. Routes are ranked by where they come from, best first:
+/// `Entry::rank` into words. Routes are normally ranked by where they come from, best first:
 ///
 /// 1. `Settings`: the load balancer's setting `routes`.
 /// 2. `FabioHost`: a Fabio tag with an exact host name.

@@ -102,7 +102,7 @@ impl Route {
 
     /// True if this route would redirect `request` to the URL that the client has just requested,
     /// which would make the client loop. The load balancer then skips this route and tries the next
-    /// one.
+    /// one. Only a route that redirects to a URL template and has no rewrites is checked.
     ///
     /// For example, a route may redirect plain HTTP to HTTPS. If a proxy in front of the load
     /// balancer terminates TLS, even a client that uses HTTPS arrives over plain HTTP, and matches

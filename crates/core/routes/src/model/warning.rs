@@ -104,9 +104,9 @@ pub enum Effect {
     /// The route still serves requests. It may ignore an option or behave differently than its tags
     /// ask, as the warning's message explains.
     Served,
-    /// The route stays in the routing table, but answers every request with 503. This is used if
-    /// serving the route could be unsafe, for example because an option that restricts access is
-    /// invalid.
+    /// The route stays in the routing table, but serves no traffic. An HTTP route answers 503. This
+    /// is used if serving the route could be unsafe, for example because an option that restricts
+    /// access is invalid.
     Closed,
     /// The route is not added to the routing table, so it matches no requests.
     Dropped,

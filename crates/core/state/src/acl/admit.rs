@@ -219,10 +219,10 @@ impl CatalogWrite<'_> {
             CatalogCommand::Batch(commands) => {
                 for command in commands {
                     let refusal = self.authorize_command(command)?;
-                    // `refusal` is set if the command refers to a service or check that does not
-                    // exist. If the command is a registration, refuse the whole batch. If it is a
-                    // deregistration, carry on, because agents often deregister something that is
-                    // already gone.
+                    // `refusal` is set if, for example, the command refers to a service or check
+                    // that does not exist. If the command is a registration, refuse the whole
+                    // batch. If it is a deregistration, carry on, because agents often deregister
+                    // something that is already gone.
                     if refusal.is_some() && matches!(command, CatalogCommand::Register(_)) {
                         return Ok(refusal);
                     }

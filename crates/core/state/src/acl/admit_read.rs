@@ -27,10 +27,9 @@ pub fn may_ask(
     query: &Query,
 ) -> Result<(), Denial> {
     // Some reads are denied outright without permission, and their arms return early. The other
-    // reads always succeed, and only omit the rows that the caller may not see. For those,
-    // `row_needs` lists the permissions needed to see all rows. They are recorded as used by the
-    // token, so that the command `acl suggest` can propose a policy under which the read still
-    // works.
+    // reads are allowed, and omit the rows that the caller may not see. For those, `row_needs`
+    // lists the permissions needed to see all rows. They are recorded as used by the token, so that
+    // the command `acl suggest` can propose a policy under which the read still works.
     let row_needs: &[Need<'_>] = match query {
         Query::Kv(KvQuery::Get(key)) => return permissions.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
@@ -103,8 +102,8 @@ pub fn may_ask(
             return permissions.require(Operator.read(""));
         }
         // Transactions, prepared queries and lookups of one session need no permission in advance,
-        // because each row of their answer is checked later. That check also records which
-        // permissions the token has used, so there are none to record here.
+        // because the rows of their answers are checked later. The permissions that they need
+        // depend on those rows, so there are none to record here.
         Query::Txn(_)
         | Query::Prepared(_)
         | Query::TxnBytes(_)

@@ -101,8 +101,8 @@ impl Authorizer {
         }
     }
 
-    /// Returns the smallest set of rules that allows the permissions in `used` and nothing else.
-    /// Any part of `used` that this authorizer denies stays denied in the result.
+    /// Returns rules that allow the permissions in `used`, and as little else as possible. Any part
+    /// of `used` that this authorizer denies stays denied in the result.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
         // This function builds ACL rules that allow only `used`, the permissions that a token has
         // actually used. Each permission is stored as the `Rule` that would grant it. Begin by

@@ -95,10 +95,10 @@ impl UsageCounts {
             };
         }
 
-        // This is the token's first recorded access to this resource name, such as a KV key.
-        // Counting the accesses to millions of names separately would take too much memory. So once
-        // a token has accessed many names, count the access under a prefix of the name. The more
-        // names the token has accessed, the shorter the prefix.
+        // This access has no counter under its exact resource name, such as a KV key. Counting the
+        // accesses to millions of names separately would take too much memory. So once a token has
+        // accessed many names, count the access under a prefix of the name. The more names the
+        // token has accessed, the shorter the prefix.
         let Counts {
             uses,
             name_counts,

@@ -15,9 +15,9 @@ use crate::ids::Index;
 /// The minimum time between two `AgeMark`s, which record when log entries were written. The age of
 /// a recent entry is therefore accurate to about this much.
 const MARK_INTERVAL_MS: u64 = 1000;
-/// How precisely the age of a log entry is known: the age may be underestimated by at most the age
-/// divided by this number, which is 1 %. Exact ages would need a stored time for every entry. At
-/// this precision, about 2,000 stored times cover ten years.
+/// How precisely the age of an old log entry is known: dropping stored times may lower the age by
+/// at most the age divided by this number, which is 1 %. Exact ages would need a stored time for
+/// every entry. At this precision, about 2,000 stored times cover ten years.
 const PRECISION_PARTS: u64 = 100;
 /// The clock remembers when past log entries were written, in a list of `AgeMark`s. To keep that
 /// list short, it drops the marks that add little precision. That takes a pass over the whole list,
@@ -124,7 +124,7 @@ impl AgeClock {
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
             // A mark records the time by which a log index was reached, so that the age of data can
-            // be looked up by its index. Store at most one mark per `MARK_INTERVAL_MS`.
+            // be looked up by its index. Store about one mark per `MARK_INTERVAL_MS`.
             //
             // Measure that interval up to the current time, although the new mark would describe
             // the previous log entry. This way, the last entry before an idle period gets a mark.

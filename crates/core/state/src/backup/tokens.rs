@@ -24,7 +24,8 @@ use crate::acl::{
 /// request a TLS certificate for a new node name through `auto_encrypt`.
 pub const NEW_NODE_POLICY: &str = "tribune-new-node";
 /// The gossip event that a server sends before a restore, to ask all agents which ACL tokens they
-/// use. The restore keeps those tokens, so that no agent is locked out. The event has no payload.
+/// use. The restore normally keeps those tokens, so that the agents are not locked out. The event
+/// has no payload.
 pub const REPORT_EVENT: &str = "tribune:report-tokens";
 /// When two ACL policies or roles with the same name must both be kept, as can happen in a restore,
 /// one is renamed. Its new name is the old name, this separator, and a unique suffix.
@@ -110,12 +111,10 @@ pub fn keep_needed(
     changes
 }
 
-/// A restore replaces the ACL tokens with those in the backup, but keeps a current token if an
-/// agent reports that it uses the token. This returns the hashed secrets of the tokens that only
-/// such a report could save, and that no agent has reported in `usage`.
-///
-/// The restore will remove each of these tokens, or replace it with the backup's version, which
-/// lacks some of its permissions.
+/// Returns the hashed secrets of the current tokens that a restore keeps only if an agent reports
+/// them as in use, and for which `usage` has no such report. The restore removes these tokens or
+/// takes permissions from them. In a secondary datacenter, replication later brings back those in
+/// `usage.copied`.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
     let has_manager = has_common_manager(present, restored);
     tokens(present)
@@ -134,12 +133,13 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
 /// adding it to the backup's tokens.
 enum TokenNeed {
     Always,
-    /// The token survives the restore only if an agent reports that it uses the token, and so would
-    /// be locked out without it. The value is the hash of the token's secret, by which agents
-    /// identify the token in their reports.
+    /// The restore keeps the token with its current permissions only if an agent reports that it
+    /// uses the token. The value is the hash of the token's secret, by which agents identify the
+    /// token in their reports.
     IfInUse(u64),
-    /// The backup already contains this token, with at least the permissions that it has now. Its
-    /// holder loses no access through the restore, so the current token need not be kept.
+    /// The backup already contains this token, either with all the permissions that it is granted
+    /// now or with `acl:write`, which lets it grant itself any permission. So the current token
+    /// need not be kept.
     Covered,
     /// The restore does not carry the token over from the running cluster, even if an agent reports
     /// that it uses the token.

@@ -103,9 +103,9 @@ pub struct ServiceRead {
 impl ServiceRead {
     /// Returns the kinds of change that wake this read when it blocks.
     ///
-    /// A service without instances has no index of its own, so the read reports an index that all
-    /// such services share. Changes to other services can raise that shared index, so they must
-    /// wake the read too.
+    /// A service without instances has no index of its own, so a read of its instances reports an
+    /// index that all such services share. Changes to other services can raise that shared index,
+    /// so they must wake such a read too.
     fn topics(&self, tables: &CatalogTables) -> Vec<Topic> {
         let service = self.service.folded();
         if self.connect {

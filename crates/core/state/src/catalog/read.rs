@@ -90,16 +90,16 @@ pub(crate) fn body_of_rows<'a>(
 /// report to the client. A blocking query returns once `change` is above the index that its client
 /// has sent.
 ///
-/// The two are usually equal. But a query for one service's checks reports an index that rises with
-/// every check in the catalog, as in Consul. Its `change` ignores other services, so that it does
-/// not wake needlessly.
+/// The two are usually equal. But a query for one service's checks normally reports an index that
+/// rises with every check in the catalog, as in Consul. Its `change` ignores other services, so
+/// that it does not wake needlessly.
 pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndexes {
     let answer = answer_index(tables, query);
     let change = match &query.what {
-        // As in Consul, a query for one service's checks reports an index (`answer`) that rises
-        // when any check in the catalog changes. A blocking query should wake only for changes to
-        // this service. So the index that decides when it wakes (`change`) must not exceed the
-        // service's own index.
+        // As in Consul, a query for one service's checks normally reports an index (`answer`) that
+        // rises when any check in the catalog changes. A blocking query should wake only for
+        // changes to this service. So the index that decides when it wakes (`change`) must not
+        // exceed the service's own index.
         //
         // Source: Consul's behaviour, as recorded in transcripts/agent/alias, random/catalog1.
         Catalog::ServiceChecks(service) => answer.min(tables.indexes.of_service(service)),
@@ -442,7 +442,8 @@ impl Reader<'_> {
 
     /// Finds the first node that has this IP address, and returns it with an empty list of
     /// instances. If there is none, finds the first service instance that has the address, and
-    /// returns its node and a list with just that instance.
+    /// returns its node and a list with just that instance. Rows that the caller may not read are
+    /// skipped.
     fn at_address(&self, address: IpAddr) -> Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)> {
         let printed = address.to_string();
         // An IPv4 address has only one spelling, and comparing strings is faster than parsing them.

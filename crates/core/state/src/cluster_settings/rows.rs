@@ -97,8 +97,8 @@ impl Default for System {
 
 impl System {
     /// Returns the current time for measuring deadlines and ages. It advances only while the
-    /// cluster runs, so a jump of the system clock does not affect it. It is not a real date, and
-    /// must not be shown to users.
+    /// cluster runs, and a large jump of the system clock does not affect it. It is not a real
+    /// date, and must not be shown to users.
     ///
     /// Older versions of Tribune cannot measure this time. So until all servers support the data
     /// format [`crate::level::LEVEL_EXPIRY`], this returns the wall-clock time instead.

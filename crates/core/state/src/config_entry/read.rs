@@ -65,9 +65,8 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(
             destinations,
         } => {
             require_all(Resource::Service, chains)?;
-            // A proxy must enforce the intentions of its services even if its token has
-            // `intentions = "deny"`, and Consul's intention check needs only `service:read`. So
-            // that permission is enough here. A route that lists intentions must use
+            // A proxy must enforce the intentions of its services even if its token has `intentions
+            // = "deny"`. So `service:read` is enough here. A route that lists intentions must use
             // `EntryQuery::Intentions` instead, or check `intention:read` itself.
             require_all(Resource::Service, destinations)
         }
@@ -142,8 +141,8 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
 /// Returns what a blocking query must watch: every configuration entry that its answer contains, or
 /// would contain if the entry existed.
 ///
-/// All entries share one index. So a change to an unrelated entry does not wake the query, but the
-/// query reports a higher index when it times out.
+/// A query for particular entries normally does not wake when an unrelated entry changes. All
+/// entries share one index, though, so the query reports a higher index when it times out.
 pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
     let mut topics: Vec<Topic> = match query {
         EntryQuery::Get { kind, name } => vec![entry_topic(kind, name)],

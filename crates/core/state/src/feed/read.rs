@@ -405,9 +405,9 @@ impl FeedRead<'_> {
         match topic {
             FeedTopic::Key(key) => kv.index > since && kv.get(key).is_none(),
             FeedTopic::Prefix(prefix) => {
-                // As in Consul, a query for the empty prefix, or for a prefix without keys, may
-                // report the index of the whole KV table. A write to any key can then raise the
-                // index that the query reports.
+                // A query for the empty prefix, or for a prefix without keys, may report the index
+                // of the whole KV table. A write to any key can then raise the index that the query
+                // reports.
                 let may_have_table_index = prefix.is_empty() || kv.under(prefix).next().is_none();
                 let has_table_moved = may_have_table_index && kv.index > since;
                 self.view.journal().reaped > since || has_table_moved
@@ -419,10 +419,11 @@ impl FeedRead<'_> {
     /// Returns the index that a blocking query for `topic` would report.
     fn index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
-        // `View::indexes` is a cheap way to find the `X-Consul-Index` of `query` without running
-        // it. But a client agent that answers HTTP requests from its cache (`is_for_view`) must
-        // also tell its clients whether ACLs have hidden any rows. Only running the query reveals
-        // that. So run the query for such an agent, unless its token may read everything.
+        // `View::indexes` is a cheap way to find the `X-Consul-Index` of a catalog query without
+        // running it. But a client agent that answers HTTP requests from its cache (`is_for_view`)
+        // must also tell its clients whether ACLs have hidden any rows. Only running the query
+        // reveals that. So run the query for such an agent, unless ACLs do not apply to its
+        // request.
         match self.view.indexes(&query) {
             Some(indexes) if *self.permissions == Permissions::All || !self.query.is_for_view => {
                 TopicIndex {

@@ -216,7 +216,7 @@ fn limit_key(options: &mut Options<'_>, default: LimitKey) -> Result<LimitKey, P
 /// Refuses an `ipStrategy` that takes the client's address from `X-Forwarded-For`. Any client can
 /// forge that header, so a tag must not be able to make the balancer trust it.
 fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
-    // Traefik allows a bare `ipstrategy=true`, which sets none of the strategy's options. Keys in
+    // A tag may be a bare `ipstrategy=true`, which sets none of the strategy's options. Keys in
     // `strategy` are relative to `ipstrategy`, so that tag has the key `""`. Read the tag here, so
     // that it is not reported as unknown.
     strategy.flag("")?;

@@ -87,9 +87,10 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
             continue;
         }
 
-        // Tribune cannot evaluate the rule of `route`, whose middlewares may restrict access. One
-        // such route is kept for each transport, such as HTTPS or TCP. It answers 503, so that
-        // requests cannot avoid those middlewares by using the instance's other routes.
+        // Tribune cannot evaluate the rule of `route`, whose middlewares may restrict access. If
+        // the instance has other routes, one such route is kept for each transport, such as HTTPS
+        // or TCP. It answers 503, so that requests cannot avoid those middlewares by using the
+        // other routes.
         //
         // `route` is dropped here, so the kept route must cover its listeners too. If the two have
         // different listeners, clear the list in `kept`: an empty list means all listeners.
