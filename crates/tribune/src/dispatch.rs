@@ -186,7 +186,8 @@ fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Opti
     if matches!(command.run, Run::Parent) {
         // Give a hint about an unknown subcommand even if the command line has succeeded. For
         // example, `kv list -help` succeeds by showing the help of `kv`, but the user should still
-        // learn that `list` does not exist.
+        // learn that `list` does not exist. After a success, the hint is skipped when the program
+        // is invoked as `consul`.
         let names_subcommand = rest.first().is_some_and(|word| !word.starts_with('-'));
         if has_failed || (names_subcommand && !console.is_consul()) {
             return suggestion::unknown_command(command.name, rest);

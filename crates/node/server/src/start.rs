@@ -181,9 +181,9 @@ impl ServerControl {
 const DISK_THREAD: &str = "disk";
 const NOTIFIER_THREAD: &str = "notifier";
 
-/// A snapshot is due after at most this many bytes of new log entries. A large state is expensive
-/// to write, so it normally gets fewer snapshots than a small one. This limit keeps the log from
-/// growing too long in that case.
+/// A snapshot is due after at most this many bytes of new log entries, except while a backup is
+/// being restored. A large state is expensive to write, so it normally gets fewer snapshots than a
+/// small one. This limit keeps the log from growing too long in that case.
 const SNAPSHOT_BYTES: u64 = 256 << 20;
 
 /// Starts a server. Without a disk it keeps everything in memory.

@@ -84,8 +84,8 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
 }
 
 /// Adds the certificates `from_disk`, which come from the configured CA, to those `in_use`. If both
-/// have a certificate from that CA for a host name, the newer one wins. A certificate in use that
-/// comes from a previously configured CA is always replaced.
+/// have a certificate for a host name, the one from disk wins if it is newer, or if the one in use
+/// comes from a previously configured CA.
 fn add_newer(in_use: &mut Certificates, from_disk: &Certificates) {
     for (name, saved) in from_disk {
         let of_same_ca = in_use

@@ -136,9 +136,9 @@ async fn reconcile_all(
     outcome
 }
 
-/// Removes the expired certificates that no route needs. A name with a route keeps its expired
-/// certificate. Clients then see the clear error "certificate has expired", instead of a handshake
-/// that fails without explanation.
+/// Removes the expired certificates that no route needs. A name that still needs an ACME
+/// certificate (`wanted`) keeps its expired one. Clients then see the clear error "certificate has
+/// expired", instead of a handshake that fails without explanation.
 fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
     let now_s = now_s();
     let stays = |name: &String, held: &HeldCertificate| {
@@ -272,8 +272,8 @@ async fn reconcile(
     Ok(())
 }
 
-/// Writes this load balancer's certificate for `name` to the KV store, if the certificate there is
-/// older or missing, as after a restore. Also updates `record`, the separate KV entry that
+/// Writes this load balancer's unexpired certificate for `name` to the KV store, if the certificate
+/// there is older or missing, as after a restore. Also updates `record`, the separate KV entry that
 /// describes the certificate and schedules its renewal. Returns true if it wrote the certificate.
 ///
 /// A missing `record` alone is not repaired, because an operator deletes that entry on purpose to

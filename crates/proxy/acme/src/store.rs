@@ -43,9 +43,9 @@ pub struct Store {
     /// So this channel is also notified whenever the certificates change.
     loading_until: watch::Sender<Option<Instant>>,
     pub(crate) answers: ArcSwap<Answers>,
-    /// Records the host names that TLS clients have asked for while this load balancer had no valid
-    /// certificate for them. If a client can reach a name, the CA probably can too, so a failed
-    /// order for that name is retried early.
+    /// For the host names that the CA has failed to validate, records whether a TLS client has
+    /// asked for them while this load balancer had no valid certificate. If a client can reach a
+    /// name, the CA probably can too, so the failed order for that name is retried early.
     pub(crate) visits: Visits,
 }
 

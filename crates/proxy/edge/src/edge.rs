@@ -243,8 +243,8 @@ impl Edge {
         )
     }
 
-    /// Returns the instances that get no traffic because the route definitions in their service
-    /// tags cannot be used, together with the reasons.
+    /// Returns the instances whose service tags define routes that cannot be used, together with
+    /// the reasons. These instances get no traffic from any route that service tags define.
     pub fn left_out_instances(&self) -> LeftOutInstances {
         let state = lock(&self.state);
         state.backends.left_out_instances(&state.routing.table)

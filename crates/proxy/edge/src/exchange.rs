@@ -25,8 +25,9 @@ use crate::sticky::Affinity;
 pub(crate) struct OpenExchange {
     /// The entry of the routing table that the request has matched.
     route: OnceCell<Arc<Entry>>,
-    /// How many of the route's steps (middleware such as authentication or header edits) the
-    /// request has reached. Only those steps get to edit the response, in reverse order.
+    /// The number of the route's steps (middleware such as authentication or header edits), up to
+    /// and including the last one that the request has reached and that edits response headers.
+    /// Only those steps get to edit the response, in reverse order.
     response_steps: Cell<usize>,
     /// True if the client uses TLS, either to this balancer or to a proxy in front of it.
     is_secure: Cell<bool>,

@@ -103,6 +103,6 @@ impl Shared {
 }
 
 /// At startup, the load balancer must read the routes in service tags from the catalog. A request
-/// waits at most this long for that read, which is enough unless no server is reachable. After
+/// waits at most this long for that read, which is normally enough if a server is reachable. After
 /// that, only the routes from the configuration file are available to it.
 const COMPLETION_TIME_MAX: Duration = Duration::from_secs(5);

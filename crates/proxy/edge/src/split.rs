@@ -17,8 +17,8 @@ enum Counting {
     /// A backend's weight is computed from only those instances that can take requests, which
     /// excludes ejected and drained ones.
     Working,
-    /// Counts all instances, even those that have failed repeatedly or are being drained. This is
-    /// the fallback if no backend has a working instance. A backend whose instances have not been
+    /// Also counts the instances that have failed repeatedly or are being drained. This is the
+    /// fallback if no backend has a working instance. A backend whose instances have not been
     /// fetched from the catalog yet is assumed to have one.
     Possible,
     /// Pretends that every backend has exactly one instance, so that only the configured shares of
@@ -53,8 +53,9 @@ pub(crate) fn choose(
     let now = now();
     // A backend's weight is computed from its configured share of the traffic and its number of
     // instances. At first, count only the working instances. If all weights are then zero, count
-    // all instances. If they are still zero, use the configured shares alone. The request will then
-    // probably fail, but at least it does not go to a backend whose configured share is zero.
+    // the failing and drained ones too. If they are still zero, use the configured shares alone.
+    // The request will then probably fail, but at least it does not go to a backend whose
+    // configured share is zero.
     for counting in [Counting::Working, Counting::Possible, Counting::SharesOnly] {
         let counts: SmallVec<[usize; 8]> = splits
             .iter()
@@ -80,9 +81,9 @@ pub(crate) fn choose(
 /// Counts the working instances of one of a route's backends, from which the backend's share of the
 /// traffic is computed.
 ///
-/// A new backend whose instances are still being fetched from the catalog counts as having one. If
-/// it counted as empty, the backend whose fetch finished first would get all clients, and sticky
-/// cookies would keep them there.
+/// For a short time, a new backend whose instances are still being fetched from the catalog counts
+/// as having one. If it counted as empty, the backend whose fetch finished first would get all
+/// clients, and sticky cookies would keep them there.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
     // The catalog lists no healthy instance for this backend. The backend keeps its former
     // instances as a last resort, in case their agents are only restarting. But nothing checks
@@ -97,8 +98,8 @@ fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
 }
 
 /// How long a new backend of a route gets its share of the requests while its instances are still
-/// being fetched from the catalog. Those requests wait for the fetch. Fetching takes longer than
-/// this only if no server is reachable, and new requests then go to the route's other backends.
+/// being fetched from the catalog. Those requests wait for the fetch. If fetching takes longer, for
+/// example because no server is reachable, new requests go to the route's other backends.
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

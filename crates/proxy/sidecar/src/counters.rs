@@ -307,8 +307,7 @@ impl Outgoing {
 }
 
 /// The numbers of calls and errors since the proxy last reported them to its agent. If the share of
-/// errors is high, the next report is sent ahead of the regular schedule. Every kind of failed call
-/// counts as an error here.
+/// errors is high, the next report is sent ahead of the regular schedule.
 #[derive(Clone, Copy)]
 struct Tally {
     calls: u64,

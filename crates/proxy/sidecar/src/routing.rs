@@ -199,8 +199,9 @@ pub(crate) fn choose<'a>(
     let planned = match &*split.targets {
         [only] => only,
         // `targets` lists the destinations in failover order. Choose the first one with the lowest
-        // `rank`. The rank is 0 if a destination has a working instance, 1 if it has only doubtful
-        // ones, such as ejected instances, and 2 if it has no healthy instance.
+        // `rank`. The rank is 0 if a destination has a working instance or its instances are not
+        // known yet, 1 if it has only doubtful ones, such as ejected instances, and 2 if it has no
+        // instance to try.
         targets => targets
             .iter()
             .min_by_key(|target| target.backend.rank())

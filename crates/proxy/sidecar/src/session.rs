@@ -574,8 +574,8 @@ impl Exchange for OpenExchange {
 impl Drop for OpenExchange {
     fn drop(&mut self) {
         // Record how the call has ended, in case that has not happened yet. An HTTP request without
-        // a response status was abandoned by its client. `CallOutcome` counts each call only once,
-        // so it is harmless if the result was already recorded.
+        // a response status counts as abandoned by its client. `CallOutcome` counts each call only
+        // once, so it is harmless if the result was already recorded.
         let is_unanswered = self.status.get().is_none();
         if self.connection.is_http && is_unanswered {
             let waited = self.began.elapsed();

@@ -28,7 +28,7 @@ const SESSION_TTL: Duration = Duration::from_secs(10);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(3);
 /// How many times in a row the task may fail to renew its session or write its KV key before it
 /// reports an error. A few failures are normal just after a start. Creating a session requires a
-/// registered node and a leader, and both take a moment.
+/// registered node and a leader, and both take a moment. A missing permission is reported at once.
 const QUIET_FAILURES_MAX: u32 = 2;
 /// The timeout for destroying a session, so that a balancer stops promptly even without servers.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);

@@ -72,9 +72,9 @@ pub(crate) struct NameRecord {
     /// The error of the last failed attempt, for display to operators. It stays empty until a
     /// failure causes a pause longer than `QUICK_PAUSE_MS_MAX`.
     pub error: String,
-    /// The ACME challenge type that the next certificate order tries first. After a successful
-    /// order, this is the type that worked. After a failed validation, it is a different type from
-    /// the one that failed.
+    /// The ACME challenge type that the next certificate order normally tries first. After a
+    /// successful order, this is the type that worked. After a failed validation, it is a different
+    /// type from the one that failed.
     pub challenge: Option<ChallengeKind>,
     pub validations: FailedValidations,
 }

@@ -82,8 +82,8 @@ struct LastFailure {
 pub(crate) struct ReachabilityHints<'a> {
     /// The ports of the balancer's HTTP and HTTPS listeners.
     pub ports: &'a BTreeSet<u16>,
-    /// True if any TLS client has connected to this load balancer under the host name since the
-    /// last attempt to order the name's certificate.
+    /// True if, since the last attempt to order the host name's certificate, a TLS client has asked
+    /// this load balancer for that name and found no valid certificate.
     pub is_visited: bool,
 }
 
@@ -108,8 +108,8 @@ pub(crate) struct AttemptContext<'a> {
     pub ports: &'a BTreeSet<u16>,
     /// True if this certificate order was started before the backoff from an earlier failure had
     /// ended. That happens when a client connects under the host name, or when the load balancer
-    /// opens port 80 or 443. If such an order fails too, the next one tries a different challenge
-    /// type.
+    /// opens port 80 or 443. If such an order fails validation too, the next one normally tries a
+    /// different challenge type.
     pub was_early: bool,
     /// The pause that the CA has asked for, or 0.
     pub retry_after_ms: u64,

@@ -24,9 +24,10 @@ pub(super) const FIRST_ORDERS_MAX: usize = 200;
 /// account has placed fewer orders than this in the last three hours. The limit is below
 /// `FIRST_ORDERS_MAX`, so that these retries leave room for orders that are more likely to succeed.
 pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
-/// When the backoff after a refused certificate order ends, the order is repeated only if the
-/// account has placed fewer orders than this in the last three hours. Otherwise it waits. Renewals
-/// and first orders have higher limits, so names that keep failing cannot crowd them out.
+/// When the backoff after a refused order for a host name's first certificate ends, the order is
+/// repeated only if the account has placed fewer orders than this in the last three hours.
+/// Otherwise it waits. Renewals and first attempts have higher limits, so new names that keep
+/// failing cannot crowd them out.
 pub(super) const RETRY_ORDERS_MAX: usize = 100;
 pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
 pub(super) const NAMES_WINDOW_MS: u64 = 7 * DAY_MS;

@@ -58,9 +58,9 @@ pub(crate) struct PlanInput<'a> {
     pub observations: &'a Observations,
 }
 
-/// What this load balancer alone knows, such as its open ports and the host names that clients have
-/// requested from it. This affects when it orders or deletes certificates, but is not shared with
-/// other load balancers through the KV store.
+/// What this load balancer knows from its own observation rather than from the KV store, such as
+/// its open ports and the host names that clients have requested from it. This affects when it
+/// orders or deletes certificates.
 #[derive(Default)]
 pub(crate) struct Observations {
     /// The ports of this balancer's HTTP and HTTPS listeners.

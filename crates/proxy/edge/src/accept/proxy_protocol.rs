@@ -39,7 +39,7 @@ const OTHER_FAMILIES: [u8; 5] = [0x00, 0x12, 0x22, 0x31, 0x32];
 pub(crate) struct Header {
     /// The addresses of the original client's connection, as reported by the proxy in front of us.
     /// This is `None` if that proxy has connected on its own behalf, as for a health check, or if
-    /// the client has no IP address.
+    /// it reports no TCP addresses.
     pub addresses: Option<Addresses>,
     /// The length of the whole header.
     pub bytes: usize,

@@ -55,8 +55,9 @@ struct FamilyKey {
     is_http2: bool,
     security: Security,
     /// The TLS server name that a service tag sets with `host=NAME`. It is sent in the handshake
-    /// and expected in the instance's certificate. This is `None` if no tag sets a name, or if the
-    /// balancer's setting `instance_server_name` overrides the tag.
+    /// and expected in the instance's certificate. This is `None` if no tag sets a name, if the
+    /// backend uses the mesh or no TLS, or if the balancer's setting `instance_server_name`
+    /// overrides the tag.
     tagged_server_name: Option<String>,
     proxy_protocol: Option<ProxyProtocol>,
     /// True for a server outside the catalog, such as an authentication server. The load balancer's

@@ -51,9 +51,10 @@ pub(crate) struct Backends {
     /// The factory for backends. It lets backends with the same connection settings share their
     /// connection pools.
     families: Families,
-    /// All backends, which are the sets of instances to which routes send traffic. The `BackendKey`
-    /// names a service and selects some of its instances. The `bool` is true for TCP routes, which
-    /// need a separate backend because they connect to instances differently from HTTP routes.
+    /// The backends of the services that routes name. A backend is a set of instances to which
+    /// routes send traffic. The `BackendKey` names a service and selects some of its instances. The
+    /// `bool` is true for TCP routes, which need a separate backend because they connect to
+    /// instances differently from HTTP routes.
     slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
     /// The backend for `service = "*"`, where the host of each request selects the service.
     by_host: Arc<Slot>,
@@ -208,8 +209,8 @@ impl Backends {
         self.declared.keys().cloned().collect()
     }
 
-    /// Returns the instances, across all services, that get no traffic because the route
-    /// definitions in their service tags cannot be used.
+    /// Returns the instances, across all services, whose service tags define routes that cannot be
+    /// used. These instances get no traffic from any route that service tags define.
     pub fn left_out_rows<'a>(&'a self, table: &'a Table) -> Vec<LeftOutRow<'a>> {
         self.declared
             .iter()
@@ -364,10 +365,10 @@ impl Backends {
 
     /// Updates the list of instances in each backend of `service`.
     ///
-    /// `removed` holds the service's backends that were just removed. The remaining backends take
-    /// over what those had recorded about each instance, such as its request counters and whether
-    /// it is ejected for failing. Otherwise a change of routes would send traffic to a failing
-    /// instance again.
+    /// `removed` holds the service's backends that were just removed. A remaining backend with the
+    /// same connection settings and port takes over what those had recorded about each instance,
+    /// such as its request counters and whether it is ejected for failing. Otherwise a change of
+    /// routes would send traffic to a failing instance again.
     fn fill_service(&self, service: &str, removed: &[Arc<Slot>], table: &Table) {
         // Backends that use the same connection settings and port share the state of each instance,
         // such as its counters and whether it is ejected.
@@ -396,10 +397,10 @@ impl Backends {
             None => HashMap::new(),
         };
         for slot in self.slots_of(service) {
-            // Find the catalog entries that hold the addresses to which this backend connects. Most
-            // backends have a catalog query of their own for that. A backend whose route is defined
-            // by a service tag normally has no query, and uses `declared_rows`, the instances that
-            // were read along with the tags.
+            // Find the catalog entries that hold the addresses to which this backend connects. A
+            // backend may have a catalog query of its own for that. One whose route is defined by a
+            // service tag normally has no query, and uses `declared_rows`, the instances that were
+            // read along with the tags.
             let rows = match self.source_of(slot) {
                 Some(source) => self
                     .followed
@@ -423,7 +424,7 @@ impl Backends {
             // Rebuild the backend's list of instances (its `Selection`) from the latest catalog
             // entries in `rows`. An instance that was already in the list keeps its request and
             // failure counters. An instance can belong to several backends, so `share` then makes
-            // those backends use the same counters for it.
+            // those with the same connection settings and port use the same counters for it.
             let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
             selection.share(
                 shared_targets

@@ -25,8 +25,8 @@ use crate::lock;
 pub(crate) struct RateLimit {
     /// All rate limits keep their token buckets in one table, and this id tells their buckets
     /// apart. It is a hash of the rate, the burst, and a number that stays the same when the route
-    /// is rebuilt. So changing the rate or the burst resets the buckets, but editing the route's
-    /// other settings does not.
+    /// is rebuilt and still matches the same requests. So changing the rate or the burst resets the
+    /// buckets, but changing the route's backends, for example, does not.
     id: u64,
     /// Keeps this limit's `Counter` alive, because the table of counters holds only weak
     /// references. When the route's configuration changes, the rebuilt `RateLimit` then finds the
