@@ -46,8 +46,8 @@ pub struct Backend {
     /// an instance is never shared between clients.
     pub preamble: Option<fn(Addresses) -> Vec<u8>>,
     /// A function that supplies the server name for each TLS handshake with an instance, in place
-    /// of the fixed setting `instance_server_name`. The service mesh needs this, because its names
-    /// contain the trust domain, which may not be known yet when the backend is created.
+    /// of the fixed setting `instance_server_name`. Use it for a name that can change after the
+    /// backend is created.
     pub server_name: Option<ServerNameSource>,
     /// Limits how long each TLS connection to an instance is used.
     pub lifetimes: Option<LifetimeSource>,
