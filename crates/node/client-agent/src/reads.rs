@@ -101,9 +101,10 @@ impl Reader {
         };
         let answer = match awaited_rows {
             Some(rows) => reading.remember(rows).await,
-            // The query is not a blocking one, or its wait for a change has timed out. Fetch the
-            // current answer. This future is boxed, because its space would otherwise be part of
-            // the enclosing future, and be occupied for the whole wait of each blocking query.
+            // There is no answer yet, for example because the query is not a blocking one, or its
+            // wait has timed out. Fetch the current answer. This future is boxed, because its space
+            // would otherwise be part of the enclosing future, and be occupied for the whole wait
+            // of each blocking query.
             None => Box::pin(reading.answer(kind)).await,
         };
         if let Err(ClusterError::Denied(denial)) = &answer {
@@ -134,10 +135,9 @@ impl Reader {
                 .await
                 .and_then(Result::ok);
         }
-        // `RequestKind::Stale` makes a request fail at once if no server is reachable, while
-        // `RequestKind::Read` waits for one. This read goes to a remote datacenter, for which the
-        // agent has no cache to fall back on. So `read.is_cached` plays no part, and only the
-        // consistency mode decides.
+        // This read goes to a remote datacenter, for which the agent has no cache to fall back on.
+        // So `read.is_cached` plays no part, and only the consistency mode decides whether the
+        // request counts as a stale read.
         let is_stale = read.consistency == Consistency::Stale;
         let kind = if is_stale {
             RequestKind::Stale
@@ -348,8 +348,8 @@ impl Reading<'_> {
         let Reader { link, store, .. } = self.reader;
         let rows = rows?;
         // A client is about to see this answer from a server. Record the newest Raft log position
-        // that the servers have reported. Later reads use the agent's cache only once it has
-        // reached that position, so that the client never sees older data after newer data.
+        // that the servers have reported. Later reads do not assume that cached data from before
+        // that position is current, because the client could then see older data after newer data.
         link.note_shown();
         let answer = rows.decode().await?;
         // Do not cache the answer to a `Query::Feed`. It only lists the changes since one

@@ -338,9 +338,9 @@ impl CacheStore {
     /// to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
         // Two counters show whether the cache has changed since it was last saved to disk. The
-        // access revision rises when an ACL token gains or loses access to cached data, and such a
-        // change is saved immediately. The data revision rises when the cached data itself changes,
-        // and saving that can wait.
+        // access revision rises when an ACL token gains or loses access to cached data, and the
+        // loop below saves such a change as soon as it notices it. The data revision rises when the
+        // cached data itself changes, and saving that can wait.
         let (mut saved_access_revision, mut saved_data_revision) =
             self.lock().cache.views.revisions();
         let mut saved_at = Duration::ZERO;

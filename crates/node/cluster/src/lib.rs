@@ -47,12 +47,13 @@ pub type MemoryUse = (&'static str, &'static str, usize);
 
 /// The requests that an agent can make to its cluster, whether it is a server or a client agent.
 pub trait Cluster: ClusterStatus + Upkeep {
-    /// Proposes a write, and returns once it is durable. Every later read on this agent sees the
-    /// write, even a stale read.
+    /// Proposes a write, and returns once it is durable. Later reads on this agent normally see the
+    /// write, even stale reads. But if no server answers, a client agent may serve a stale read
+    /// from older data in its cache.
     ///
     /// A client agent sends the command to a server, and remembers the write's position in the Raft
-    /// log. It sends that position along with later reads, so that no server answers them from an
-    /// older state.
+    /// log. It sends that position along with later stale reads, so that no server answers them
+    /// from an older state.
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome>;
 
     /// Runs a query. If `read` makes it a blocking query, first waits for the answer to change.
@@ -63,8 +64,8 @@ pub trait Cluster: ClusterStatus + Upkeep {
 
     /// Returns the data that this agent has in memory now, for stale reads that must not wait.
     ///
-    /// A server has the whole state in memory. A client agent has only its cached answers to
-    /// repeated queries, which it keeps up to date in the background.
+    /// A server has the whole state in memory. A client agent has only the data and answers that it
+    /// has cached, which it updates in the background.
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory>;
 
     /// Returns this agent's readers of the change feed (the stream of changes to rows), in groups.

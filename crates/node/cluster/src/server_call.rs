@@ -61,8 +61,8 @@ pub enum ServerCall {
     /// Asks for the status of the server's datacenter, including its replication from other
     /// datacenters.
     ///
-    /// The string is a KV prefix that narrows the report to the replication of the keys under that
-    /// prefix. Pass an empty string to get the full report.
+    /// The string is a KV prefix. The report lists a replicated range of keys only if it overlaps
+    /// that prefix. Pass an empty string to get the full report.
     Report(String),
     /// Runs the tests of `tribune why datacenter`. Every server in this datacenter tests its
     /// connections to the named datacenter, and every server there tests its connections back.

@@ -114,10 +114,11 @@ impl SharedAnswer {
     }
 
     /// Returns whether the server that sent this answer to a client agent knew a leader, and when
-    /// it last heard from that leader.
+    /// it last heard from that leader. For an answer from a client agent's possibly outdated cache,
+    /// the result says that no leader is known, and gives the age of the data.
     ///
-    /// Returns `None` if this agent has computed the answer itself. The caller should then take
-    /// these values from `ClusterStatus::contact`.
+    /// Returns `None` for other answers that this agent has computed itself. The caller should then
+    /// take these values from `ClusterStatus::contact`.
     pub fn contact(&self) -> Option<Contact> {
         self.contact
     }

@@ -476,7 +476,7 @@ fn translate(call: &'static str, name: &str, error: &io::Error) -> DiskError {
     }
 }
 
-/// Converts the error of a failed sync into `DiskError::SyncFailed`, which stops the process.
+/// Converts the error of a failed sync into `DiskError::SyncFailed`, which counts as fatal.
 ///
 /// Even if the cause is a full disk, the result must not be the recoverable `DiskError::Full`. The
 /// kernel may have discarded the data that it could not write, and a second sync would then succeed

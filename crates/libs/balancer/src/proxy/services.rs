@@ -276,8 +276,8 @@ impl Service {
 
     /// Returns true while anybody is waiting for updates of this service's instances, and so holds
     /// a receiver of `selection`. That is either the task that watches the service in the catalog,
-    /// or a request that waits for the first catalog read. The task stops if the catalog has no
-    /// service of this name.
+    /// or a request that waits for the first catalog read. If the service's name came from a
+    /// request's host name, the task stops when it finds no instances.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
     }
@@ -446,8 +446,8 @@ impl Instances {
 }
 
 /// The most services that a balancer watches at once if each request selects its service by host
-/// name. The number is limited because each watch needs a blocking query. At the limit, a new
-/// service can only replace an existing one.
+/// name. Each configured route adds room for one more. The number is limited because each watch
+/// needs a blocking query. At the limit, a new service can only replace an existing one.
 const SERVICES_MAX: usize = 128;
 /// A service that was selected by host name is forgotten after this long without a request.
 const UNUSED_MS_MAX: u64 = 60_000;

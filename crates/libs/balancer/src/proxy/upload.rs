@@ -512,9 +512,10 @@ const NO_BYTE_LIMIT: u64 = u64::MAX;
 const TOO_LONG: &str = "the body is longer than its limit";
 /// `RequestBody::gather` stops waiting for the end of a body once it has buffered this much.
 const GATHER_BYTES_MAX: usize = 16 << 10;
-/// How long the proxy holds back a request whose body has an unknown length. If the body ends
-/// within this time, the request can be forwarded with `Content-Length`, which old servers require.
-/// A client that streams its body sees this delay once, at the start of its request.
+/// The longest time that the proxy holds back a request whose body has an unknown length, before it
+/// forwards the request over HTTP/1. If a short body ends within this time, it can be sent with
+/// `Content-Length`, which old servers require. A client that streams its body sees this delay
+/// once, at the start of its request.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(50);
 /// How long a client may pause while the proxy discards the rest of its request. nginx uses the
 /// same limit.

@@ -16,8 +16,8 @@ pub fn use_built_in_resolver() {
     unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
 }
 
-/// Does nothing in this build, which can load the machine's own modules for resolving host names. A
-/// build that links glibc statically cannot load them. There, this function restricts lookups to
-/// `/etc/hosts` and DNS.
+/// Does nothing in this build. The function is needed only in a build that links glibc statically,
+/// which cannot load the machine's own modules for resolving host names. There, it restricts
+/// lookups to `/etc/hosts` and DNS.
 #[cfg(not(all(target_env = "gnu", target_feature = "crt-static")))]
 pub fn use_built_in_resolver() {}

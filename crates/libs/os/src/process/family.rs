@@ -132,8 +132,8 @@ impl Processes {
     /// processes may have exited already.
     ///
     /// A wrapper such as `timeout` starts its command in a new process group, and forwards signals
-    /// to it. Where the program is tracked by its process groups, such a group is left to the
-    /// wrapper, so that it does not get the signal twice.
+    /// to it. Where the program is tracked by its process groups, such a group is normally left to
+    /// the wrapper, so that it does not get the signal twice.
     pub fn send(&self, signal: Signal) {
         if KEYBOARD_SIGNALS.contains(&signal) {
             self.has_sent_interrupt.store(true, Ordering::Relaxed);

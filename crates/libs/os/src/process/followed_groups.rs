@@ -46,10 +46,10 @@ impl FollowedGroups {
     /// Returns true while any process of the child program is running. Call this repeatedly while
     /// waiting for the program to exit.
     ///
-    /// Each call also delivers signals that would otherwise be lost. `send` does not signal a
-    /// nested process group whose parent process is alive, and expects the parent to forward the
-    /// signal. A parent may exit without forwarding a SIGINT or SIGTERM, so this function then
-    /// sends it to the group directly.
+    /// Each call also delivers signals that would otherwise be lost. `send` normally skips a nested
+    /// process group whose parent process is alive, and expects the parent to forward the signal. A
+    /// parent may exit without forwarding a SIGINT or SIGTERM, so this function then sends it to
+    /// the group directly.
     pub fn poll(&self) -> bool {
         let (mut groups, table) = self.refresh();
         for (group, signal) in groups.take_missed(&table) {

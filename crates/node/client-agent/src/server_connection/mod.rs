@@ -234,19 +234,20 @@ impl ServerLink {
     }
 
     /// Call this when a server's answer is returned to a client. It records the newest Raft log
-    /// position that the servers have reported. Later reads use the agent's cache only once the
-    /// cache has reached that position, so that a client never sees older data after newer data.
+    /// position that the servers have reported. Later reads do not assume that cached data from
+    /// before that position is current, because a client could then see older data after newer
+    /// data.
     pub fn note_shown(&self) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.seen_at;
     }
 
     /// Records that a client has seen cached data as of Raft log `position`, so that later reads do
-    /// not return older data.
+    /// not take older data for current.
     ///
     /// `position` is capped at the highest position that a server has reported. A cache file on
-    /// disk may come from another cluster with a much longer log. Without the cap, all data from
-    /// the current cluster would then look too old to be served from the cache.
+    /// disk may come from another cluster with a much longer log. Without the cap, all cached data
+    /// from the current cluster would then look outdated.
     pub fn note_shown_at(&self, position: u64) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.shown_at.max(position.min(contact.seen_at));
@@ -390,8 +391,8 @@ impl ServerLink {
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
         // `requests.refresh_status` below only schedules a status request, and does not wait for a
-        // connection to a server. A read does wait for one. So if there is no connection yet, first
-        // make a dummy read.
+        // connection to a server. A read does wait for one, unless the servers already count as
+        // unreachable. So if there is no connection yet, first make a dummy read.
         if !self.state().requests.is_connected() {
             read().await?;
         }

@@ -12,9 +12,9 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 
 /// The first `FREE_BYTES` of each answer from a server do not count against the memory limit
-/// `PROCESS_BUDGET`, so that answers of ordinary size never fail for lack of memory. Half-received
-/// answers cannot pile up in this allowance, because a server sends only one multi-part answer at a
-/// time.
+/// `PROCESS_BUDGET`, so that answers of ordinary size never fail for lack of memory. Few
+/// half-received answers use this allowance at once, because a server sends an agent only one long
+/// answer to a read at a time.
 const FREE_BYTES: usize = 8 << 20;
 
 /// The process-wide memory limit for answers from servers that are longer than `FREE_BYTES`. It is

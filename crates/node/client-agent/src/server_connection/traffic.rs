@@ -183,9 +183,9 @@ impl Traffic {
         };
         let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
         // The agent polls its server for the cluster's status. This status arrived without a poll,
-        // so `reported_status` postpones the next one, unless the leader has changed. All agents
-        // hear of a new leader at once. If they all restarted their timers at that moment, they
-        // would poll in step from then on.
+        // so `reported_status` normally postpones the next one. It does not if the leader has
+        // changed, because all agents hear of a new leader at once. If they all restarted their
+        // timers at that moment, they would poll in step from then on.
         //
         // A status from any server other than the agent's current one is ignored, because that
         // server may be cut off from the leader.
@@ -360,11 +360,11 @@ pub struct LastContact {
     /// The highest Raft log position (not a time) that any server has reported to this agent. No
     /// answer received from a server so far can be newer than this position.
     pub seen_at: u64,
-    /// No data that this agent has returned to its clients is newer than this Raft log position.
+    /// The highest Raft log position whose data this agent has recorded as returned to its clients.
     ///
-    /// An answer that came straight from a server can be newer than the agent's cache. So the cache
-    /// is used only once it has caught up to this position. Otherwise, a client could see older
-    /// data after newer data.
+    /// An answer that came straight from a server can be newer than the agent's cache. So a read
+    /// does not assume that cached data from before this position is current. Otherwise, a client
+    /// could see older data after newer data.
     pub shown_at: u64,
 }
 

@@ -22,7 +22,8 @@ use crate::shared_answer::Rows;
 const READERS_PER_TURN: usize = 64;
 
 /// A function that writes an encoded batch of data changes to one subscriber's connection, without
-/// waiting. It returns false, and writes nothing, if the connection cannot take the bytes at once.
+/// waiting. It returns false, and writes nothing, if it cannot start to write at once, for example
+/// because the connection is busy.
 pub(crate) type SendNow = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// The subscribers that are asleep while they wait for changes. One shared task writes new changes

@@ -28,8 +28,9 @@ pub(crate) use self::direct::SendNow;
 use crate::shared_answer::{Rows, SharedAnswer};
 use crate::{Cluster, ClusterError, Read, Wait};
 
-/// A client that subscribes to changes remembers how far it has read, so that it can resume after a
-/// disconnect. Even if none of its data changes, it is sent a newer resume point at this interval.
+/// A client that subscribes to changes through the HTTP API remembers how far it has read, so that
+/// it can resume after a disconnect. Even if none of its data changes, it is sent a resume point at
+/// this interval.
 ///
 /// Servers keep only recent changes. A client whose resume point is older than those would have to
 /// fetch all of its data again.

@@ -192,7 +192,7 @@ fn format_hardware_address(octets: Option<[u8; 6]>) -> String {
 /// [`Interface`] is chosen.
 ///
 /// The first choice is `to_gateway`, whose IPv4 default route leads to a gateway. The fallback is
-/// `other`, whose default route leads into a tunnel or is for IPv6.
+/// `other`, which has a default route of any kind, for example into a tunnel or for IPv6.
 #[derive(Debug, PartialEq)]
 struct DefaultRoutes {
     to_gateway: Option<String>,
