@@ -255,8 +255,10 @@ fn checked_arguments(
     Ok(arguments)
 }
 
-/// Returns the attribute argument of a filter as a string, even if it was given as a number. The
-/// string is empty if there is no such argument.
+/// Some Jinja filters take an argument that says which attributes to read from each item of a list,
+/// as in `sort(attribute="meta.zone,port")`. Returns that argument as one string, without splitting
+/// it at the commas. A number is converted to a string too. The string is empty if the template has
+/// not passed the argument.
 fn attribute_paths(
     positional: &[Value],
     named: &Kwargs,

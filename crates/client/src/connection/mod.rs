@@ -142,8 +142,8 @@ impl Pool {
         read_body(response).await
     }
 
-    /// Closes all idle connections. This is done after a timeout, because if one connection to the
-    /// agent hangs, the others probably do too.
+    /// Closes all idle connections. The client calls this when a request has timed out, because if
+    /// one connection to the agent hangs, the others probably do too.
     pub(crate) fn close_idle(&self) {
         self.idle().clear();
     }

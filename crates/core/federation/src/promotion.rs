@@ -110,8 +110,10 @@ fn add_disabled_features(context: ServerContext<'_>, peers: &[Peer], obstacles: 
     }
 }
 
-/// Adds to `obstacles`, the reasons not to promote this datacenter to primary. It adds one if our
-/// ACL objects differ from the current primary's, and likewise for configuration entries.
+/// Checks for recorded differences between this datacenter's ACL objects or configuration entries
+/// and those of the current primary datacenter. Such differences are a reason not to promote this
+/// datacenter to primary. For each kind of data that differs, this appends a message to
+/// `obstacles`.
 fn add_differing_rows(context: ServerContext<'_>, is_planned: bool, obstacles: &mut Vec<String>) {
     let previous = context.primary();
     let shows_names = true;

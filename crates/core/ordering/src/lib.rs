@@ -101,8 +101,10 @@ fn rearrange(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for start in 0..sources.len() {
         // Follow the cycle of the permutation that begins at `start`. Each swap puts the right item
         // at `position`. The item that began at `start` moves on with each swap, until it reaches
-        // the last position of the cycle, where it belongs. A finished position is marked as its
-        // own source, so that no cycle is followed twice.
+        // the last position of the cycle, where it belongs.
+        //
+        // Setting `sources[position] = position` records that the right item is in place, so that
+        // the outer loop does not follow the same cycle again.
         let mut position = start;
         while sources[position] != start {
             let source = sources[position];

@@ -70,13 +70,16 @@ pub const STREAMING_AGENT: &str = "tribune_streams";
 /// refused to sign, one name per line.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
-/// The gossip tag with which a server corrects another server's outdated report in
-/// `UNCERTIFIED_AGENT`. It lists the Consul agents that were reported to lack a valid certificate,
-/// but that have one again.
+/// The gossip tag in which a server lists the Consul agents whose certificate problems have been
+/// fixed. Other servers that still list those agents in their tag `UNCERTIFIED_AGENT` can then stop
+/// doing so.
 ///
 /// Each line has a letter and an agent's name. The letter is `c` if the agent has connected with a
-/// valid certificate, or `s` if a new certificate was signed for it. Only `s` clears the report of
-/// a failed renewal, because an agent can connect with its old certificate until that expires.
+/// valid certificate, or `s` if a new certificate was signed for it.
+///
+/// The difference matters to a server that has refused to renew an agent's certificate. That server
+/// waits for `s`, because the agent can still connect with its old certificate, so `c` does not
+/// show that renewal works again.
 pub const CERTIFIED_AGENT: &str = "tribune_certified";
 
 /// The tag that holds the expiry date of one of the agent's certificates. It is set only while that

@@ -49,11 +49,13 @@ pub(crate) struct Pool {
     /// The service name that the certificates of these instances contain.
     pub service: String,
     pub selection: Selection,
-    /// The time until which an empty list of instances is not believed.
+    /// The end of a grace period in which the xDS client is not told that this upstream has no
+    /// usable instance.
     ///
-    /// The catalog may show no usable instance only because the agents on the instances' nodes have
-    /// just restarted, and have not registered or checked their services yet. So a reconnecting xDS
-    /// client keeps the endpoints that it already has until this time.
+    /// A client that has just reconnected still has the endpoints from its previous connection, and
+    /// those may still work. The catalog can lack usable instances merely because their agents have
+    /// restarted, and have not registered or checked them yet. Sending an empty list at once would
+    /// make the client drop working endpoints.
     doubtful_until: Option<Duration>,
 }
 

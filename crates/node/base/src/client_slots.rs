@@ -67,12 +67,15 @@ impl ClientSlots {
         })
     }
 
-    /// Counts a new connection, stream or request of `client` against the limit. The caller must
-    /// end it when the token `ended` is cancelled.
+    /// Takes a slot for a new connection, stream or request of `client`. The caller must close that
+    /// connection, stream or request when `ended` is cancelled, which means that it has no slot any
+    /// more.
     ///
-    /// If all slots are taken, this tries to free the oldest slot of the client that holds the
-    /// most, by cancelling that slot's token. If that slot is too recent to be taken away, `ended`
-    /// is cancelled immediately instead.
+    /// If all slots are taken, this finds the client that holds the most slots, and evicts that
+    /// client's oldest occupant. There is an exception, so that clients with about equal shares do
+    /// not keep evicting each other. If the occupant is younger than `protection_time`, and its
+    /// client holds at most one slot more than `client`, the newcomer is refused: `ended` is
+    /// cancelled at once.
     pub fn take(self: &Arc<Self>, client: IpAddr, ended: CancellationToken) -> ClientSlot {
         let client = counted_address(client);
         let mut occupants = self.lock();

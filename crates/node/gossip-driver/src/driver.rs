@@ -140,9 +140,10 @@ impl Driver {
             let deadline = self.started_at + self.pool.next_deadline();
             tokio::select! {
                 biased;
-                // `biased` polls the branches in order, and changes to the gossip keys have the top
-                // one. When another agent asks us to change a key, the change is thus in effect
-                // before we send our confirmation.
+                // `biased` polls the branches in order, and this branch comes first so that a
+                // change to the gossip encryption keys is applied before any other work. When
+                // another agent asks us to change a key, the change is thus in effect before we
+                // send our confirmation.
                 Ok(()) = keyring.changed() => {
                     let keyring = keyring.borrow_and_update().clone();
                     self.step(Input::SetKeyring(keyring));

@@ -143,8 +143,9 @@ impl PoolHandle {
             .await;
     }
 
-    /// Sends every member a join intent on behalf of the member `name`. Otherwise Consul's agents
-    /// could treat that member as leaving, because it left the pool once before.
+    /// Tells every member that the member `name`, which once left the pool, has rejoined it.
+    /// Otherwise, outdated gossip about its departure could make Consul's agents mark it as
+    /// leaving.
     pub async fn report_returned(&self, name: &str) {
         self.send(|answer| Request::Step(Input::Returned(name.into()), answer))
             .await;

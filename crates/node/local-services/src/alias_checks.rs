@@ -29,7 +29,7 @@ struct NodeRead {
     caller: Caller,
 }
 
-/// The reads of other nodes that are under way for alias checks.
+/// The running catalog queries that fetch the health of other nodes for this agent's alias checks.
 #[derive(Debug, Default)]
 pub struct NodeWatches {
     tasks: TaskSet<(NodeRead, Result<FollowedNode, ClusterError>)>,

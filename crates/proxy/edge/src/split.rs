@@ -18,8 +18,8 @@ enum Counting {
     /// excludes ejected and drained ones.
     Working,
     /// Also counts the instances that have failed repeatedly or are being drained. This is the
-    /// fallback if no backend has a working instance. A backend whose instances have not been
-    /// fetched from the catalog yet is assumed to have one.
+    /// fallback if no backend has a working instance. If a backend's instances have not been
+    /// fetched from the catalog yet, its count is 1, so that it can still be chosen.
     Possible,
     /// Pretends that every backend has exactly one instance, so that only the configured shares of
     /// traffic decide.

@@ -165,14 +165,15 @@ impl Collector {
     ) -> Result<Option<Update>, CatalogError> {
         let is_complete = match event.name.as_str() {
             "reset" => {
-                // A `reset` event says that the agent is about to resend the whole catalog. Its
-                // reason is `rights` if the ACL permissions have changed. A node may then be
-                // missing from the new catalog only because the token cannot read it, and must not
-                // be treated as having left the cluster.
+                // A `reset` event says that the agent is about to resend the whole catalog. Find
+                // out whether the cause is a change of ACL permissions. If so, a missing node may
+                // just be hidden from our token, and must not be treated as having left the
+                // cluster.
                 //
-                // If the transfer is interrupted, the agent starts again with a `reset` that gives
-                // a different reason. So also check whether the unfinished transfer was caused by
-                // changed permissions.
+                // The event reports changed permissions with the reason `rights`. But if the agent
+                // is interrupted while it resends the catalog, it starts over with a second `reset`
+                // that gives a different reason. So also check the cause stored for the first
+                // `reset`.
                 let have_permissions_changed = decode::<Reset>(event)?.reason == "rights"
                     || self.update.reset == Some(ResetCause::Permissions);
                 let cause = if have_permissions_changed {

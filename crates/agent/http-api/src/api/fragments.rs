@@ -67,11 +67,9 @@ struct Fragment {
 }
 
 impl Fragment {
-    /// A `Fragment` caches the JSON of one item of a list response. Returns that JSON if it can be
-    /// reused for the item `piece`, which is the case if both consist of the same catalog rows.
-    /// Returns `None` otherwise.
-    ///
-    /// The JSON format is not compared, because each format is cached under a different key.
+    /// Returns the cached JSON if it was encoded from the same catalog rows that the list item
+    /// `piece` consists of. Otherwise the JSON cannot be reused for `piece`, and this returns
+    /// `None`.
     fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
         let has_same_rows = self.piece.rows().eq(piece.rows());
         has_same_rows.then(|| self.bytes.clone())

@@ -70,12 +70,10 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     let is_read = call.method == Method::GET;
     let params = &mut call.params;
     let is_tribune_route = match pattern {
-        // Consul treats a switch such as `stale` as on whenever it is present, even as
-        // `stale=false`. We must do the same for requests that Consul supports. For requests that
-        // only Tribune supports, `stale=false` means off. This `match` tells the two kinds apart.
-        //
-        // `/v1/kv/` exists in Consul, so a request to it is specific to Tribune only if it is a
-        // read with a parameter that Tribune has added, such as `history`.
+        // A request to `/v1/kv/` is specific to Tribune if it is a read with a parameter that
+        // Consul lacks, such as `history`. In that case, `is_tribune_route` is true, and
+        // `stale=false` turns `stale` off. Other KV requests must behave as in Consul, where a
+        // switch such as `stale` is on whenever it is present.
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
     };

@@ -110,12 +110,13 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 #[derive(PartialEq, Eq, Hash)]
 enum RelevantGrant<'a> {
     Whole(&'a Grant),
-    /// A service identity, node identity or templated policy, with its service or node name left
-    /// out. This form is used if the name makes no difference to the permission being checked.
+    /// Tokens that have the service identities `web` and `api` get the same answer to the question
+    /// "may this token write the service `db`?", because neither identity names `db`. This variant
+    /// stores such an identity without its name, so that the tokens compare as equal and only one
+    /// of them has to be checked.
     ///
-    /// For example, suppose that we are listing the tokens that may write the service `db`. It does
-    /// not matter whether a token has the service identity `web` or `api`, since neither names
-    /// `db`. Without the names, those tokens compare as equal, and only one has to be checked.
+    /// Node identities and templated policies are stored in the same way if their name does not
+    /// affect the answer.
     WithoutName {
         template: &'a str,
         datacenters: &'a [String],

@@ -119,8 +119,9 @@ fn with_sidecars(
     let mut path = None;
     let mut checked_upstreams = BTreeSet::new();
     for CheckServiceNode { node, service, .. } in &sidecars {
-        // Most sidecars of a service have the same upstreams, so each list is checked only once.
-        // A set needs them as JSON, because upstreams do not implement `Ord`.
+        // Most sidecars of a service have the same list of upstreams, so the set
+        // `checked_upstreams` remembers the lists that have been checked. Upstreams do not
+        // implement `Ord`, which a `BTreeSet` requires, so each list is stored as a JSON string.
         let upstreams_as_json =
             serde_json::to_string(&service.proxy.upstreams).map_err(|error| {
                 StepError::Unknown(Failure::of_error("Error comparing upstreams", &error))

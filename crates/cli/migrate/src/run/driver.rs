@@ -184,9 +184,10 @@ impl<'a> Driver<'a> {
         match step {
             Step::StopSpare(name) => self.stop(console, &[name]),
             Step::Announce(names) => {
-                // Have Tribune tell the agents by gossip that the Consul servers in `names` have
-                // stopped. `set` takes that list, but also requires a mode for the Tribune cluster.
-                // Pass the current mode, `Withdrawn`, in which Tribune refuses writes.
+                // Ask Tribune to tell the agents by gossip that the Consul servers in `names` have
+                // stopped. The API call that does this also sets the mode of the Tribune cluster.
+                // Consul is still in charge at this point of the migration, so keep Tribune in the
+                // mode `Withdrawn`, in which it refuses writes.
                 self.tribune.set(Mode::Withdrawn, names.clone()).await?;
                 sleep(GOSSIP_TIME).await;
                 self.announced.extend(names);

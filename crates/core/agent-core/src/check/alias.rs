@@ -76,10 +76,11 @@ fn must_postpone(state: &State, target: &ServiceId, id: &CheckId) -> bool {
 }
 
 /// Lists the services that have changed, and all services whose health depends on them through
-/// alias checks. Each is listed once. Unless it is part of a cycle, it comes after its targets.
+/// alias checks. If service A has an alias check that mirrors service B, then B comes before A in
+/// the list, unless the alias checks form a cycle. Each service is listed once.
 ///
-/// This is a topological sort by depth-first search. It has its own stack, because a chain of alias
-/// checks can be arbitrarily long.
+/// The function is a topological sort by depth-first search. It uses an explicit stack instead of
+/// recursion, because a chain of alias checks can be arbitrarily long.
 fn in_dependency_order(checks: &CheckTable) -> Vec<ServiceId> {
     let changed = checks.aliases.due.iter().cloned();
     let mut stack: Vec<Visit> = changed.map(Visit::Enter).collect();

@@ -94,9 +94,10 @@ pub(crate) struct Journal {
     /// How many of the changes that were queued for the agent's journal file have been written to
     /// disk. The field `put` counts all the queued changes, whether written or not.
     pub saved: u64,
-    /// How many changes had been queued for the journal file when the current write began, or
-    /// `None` if no write is in progress. Once the write succeeds, that many changes are on disk,
-    /// and the number is stored in `saved`.
+    /// The value of `put` at the moment when the current write to the journal file began, or `None`
+    /// if no write is in progress. `put` is the running total of the changes that have been queued
+    /// for that file. When the write succeeds, this value is copied to `saved`, the running total
+    /// of the changes that are on disk.
     put_being_saved: Option<u64>,
     /// The length of the file, including a write that is in progress.
     file_bytes: usize,

@@ -35,10 +35,10 @@ pub(crate) struct Compaction {
     /// The number of changes since the last snapshot was started, not counting changes to the KV
     /// store. They are tracked because they take much longer to replay than KV writes.
     slow_changes: u64,
-    /// `slow_changes` counts the changes that are slow to replay at a restart, and a snapshot is
-    /// due once there are many. When a snapshot write starts, that counter is reset to zero, and
-    /// its old value is saved here. If the write fails, the value is added back, so that a snapshot
-    /// is still due.
+    /// The number of non-KV changes that the snapshot being written has taken off the counter
+    /// `slow_changes`. That counter decides when a snapshot is due, and is reset to zero when a
+    /// snapshot write starts. If the write fails, this number is added back, so that those changes
+    /// count towards the next snapshot.
     covered_slow_changes: u64,
     /// True while a snapshot is being written.
     is_writing: bool,

@@ -24,9 +24,9 @@ use super::waiters::Ticket;
 use super::{ClusterError, Consistency, Read, ServerAccess, Wait, Wakeup, answer_cache, authorize};
 use crate::effect::{ConfirmedRead, Role};
 
-/// A blocking query waits longer by a random jitter of up to this fraction of its time, so that
-/// queries which started together do not all time out together. Source:
-/// <https://developer.hashicorp.com/consul/api-docs/features/blocking>.
+/// The timeout of a blocking query is extended by a random jitter, so that queries which started
+/// together do not all time out together. The maximum jitter is the requested wait time divided by
+/// this number. Source: <https://developer.hashicorp.com/consul/api-docs/features/blocking>.
 const JITTER_FRACTION: u32 = 16;
 
 /// The maximum time that a blocking query waits on a server that cannot apply entries because of

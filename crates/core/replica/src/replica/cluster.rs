@@ -356,14 +356,18 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
         && log.consensus.is_elected()
         && log.applied_own_term()
         && !has_learner_with_entries(replica, members);
-    // Other servers may have formed a cluster while this one is still waiting for
-    // `bootstrap_expect` voters. To join them, this server must drop its Raft log. That is safe if
-    // it is the only voter of its own cluster (`is_forming_alone`), because that cluster has
-    // accepted no writes yet, and no other server relies on the log.
+    // Decide whether this server may drop its Raft log in order to join a cluster that other
+    // servers have formed. It may do so in two cases:
     //
-    // Otherwise this server might be a member of the other servers' cluster, and merely lag behind.
-    // It then drops its log only if that cluster's leader has sent it `Refusal::Unformed`, which
-    // says that the log is left over from a failed attempt to form a cluster.
+    // - It is the only voter, and is still waiting for `bootstrap_expect` voters
+    //   (`is_forming_alone`). It has then accepted no writes, and no other server relies on its
+    //   log.
+    // - The leader of the formed cluster has sent it `Refusal::Unformed`, which says that its log
+    //   is left over from a failed attempt to form a cluster. That refusal is ignored while this
+    //   server follows a live leader (`has_live_leader`).
+    //
+    // Otherwise it keeps its log, because it might already be a member of the formed cluster and
+    // merely lag behind.
     let has_live_leader =
         || log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now());
     let is_refused = membership.refused_by == Some(Refusal::Unformed) && !has_live_leader();

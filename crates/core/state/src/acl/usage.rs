@@ -138,9 +138,9 @@ impl UsageCounts {
     }
 }
 
-/// Each permission that a token uses gets a usage counter. To save memory, this replaces the
-/// resource name in the permission `need` with a prefix of it, so that many names share one
-/// counter.
+/// Shortens the resource name in `need` to a prefix, for example from the KV key `a/b/c` to `a/b/`.
+/// A token's accesses are counted by name, so names with the same prefix then share one counter,
+/// which saves memory.
 ///
 /// `step` rises with the number of different names that the token has used, and a higher `step`
 /// gives a shorter prefix. At step 0, only a name longer than `NAME_BYTES_MAX` is shortened.

@@ -371,13 +371,13 @@ impl FeedRead<'_> {
             .is_some_and(|indexes| indexes.answer <= since)
     }
 
-    /// Removes old KV values from `change` before it is sent to a client. This applies only to keys
-    /// that are configured to keep no history, because their old values must not be readable.
+    /// Prepares `change` for sending to a client. A KV key can be configured to keep no history,
+    /// and clients may then see only its current value. For such a key, this removes the value that
+    /// the key had before `change`.
     ///
-    /// Normally, this returns `change` without the key's previous value. But if the key has been
-    /// overwritten or deleted again since `change`, then the new value in `change` is an old value
-    /// too, and this returns `None`. The client misses nothing, because it receives the later
-    /// change in the same response.
+    /// If the key has since been deleted or given a different value, the value that `change` wrote
+    /// must be hidden too, so this returns `None`. The client misses nothing, because it receives
+    /// the later change in the same response.
     fn without_old_value(&self, mut change: Change) -> Option<Change> {
         let history = self.view.history();
         if let Some(Row::Key(row)) = &change.after

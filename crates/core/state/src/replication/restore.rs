@@ -39,10 +39,6 @@ pub(crate) fn restore(
 
     let line = tables.lines.of_mut(family);
     line.epochs = backup.lines.of(family).epochs.clone();
-    // The log is divided into epochs, which are ranges of indexes that each have a random id. Other
-    // datacenters identify a write by its epoch and its index. Some backups list no epochs. In that
-    // case, put all writes of the backup into one epoch that starts at index 0, with an id that no
-    // other datacenter has seen.
     if line.epochs.0.is_empty() {
         // Other datacenters identify a write by its index and by the random id of the log range
         // that contains it. The backup has no such ids, so make one up for all its writes. It must

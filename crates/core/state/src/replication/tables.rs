@@ -342,9 +342,10 @@ impl CopyTables {
         // streams changes to client agents, and uses the epochs to detect that an agent has seen
         // writes that were later lost.
         //
-        // Keys, ACL objects and configuration entries each have their own list of epochs. The list
-        // for keys is enough here. It misses only a restore of the ACL objects alone, and those are
-        // never streamed to agents.
+        // Keys, configuration entries and ACL objects each have their own list of epochs, but the
+        // list for keys is enough here. Configuration entries begin a new epoch whenever keys do.
+        // ACL objects can begin one on their own, when only they are restored, but they are not
+        // streamed to agents.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 

@@ -111,12 +111,12 @@ pub enum PartEnd {
     /// another datacenter that is too large for one entry. They are buffered until a later entry of
     /// the same update has one of the other two variants.
     Hold,
-    /// The replicated changes in this log entry take effect, together with any changes that earlier
-    /// entries have buffered with `PartEnd::Hold`. More entries of the same update will follow.
-    /// This variant is used when an update is too large to be buffered as a whole.
+    /// Applies the replicated changes in this log entry, together with any that earlier entries
+    /// have buffered with `PartEnd::Hold`, without marking the update from the other datacenter as
+    /// complete. This is used, for example, when an update is too large to be buffered as a whole.
     ///
-    /// The local rows are then only partly updated, so they match no position in the other
-    /// datacenter's log. If the final entry never arrives, this datacenter must fetch all rows
+    /// The local rows may then be a mix of old and new data, so the record of how far replication
+    /// has got is cleared. Unless a `PartEnd::Finish` follows, this datacenter must fetch all rows
     /// again and compare them with its own.
     Apply,
     /// This log entry is the last one of an update from another datacenter. Its changes take

@@ -99,9 +99,10 @@ impl Clusters<'_> {
     /// Returns the name that Consul gives to the Envoy cluster for `target`, a destination to which
     /// the proxy forwards traffic.
     ///
-    /// For a service in the mesh, the name is the SNI name that this proxy sends, followed by the
-    /// trust domain. For a service behind a terminating gateway, it is `site_server_name`, the SNI
-    /// name that the gateway's callers send, followed by the trust domain.
+    /// For a service in the mesh or behind a terminating gateway, the name has two parts: an SNI
+    /// name, and then the trust domain. A service in the mesh uses the SNI name
+    /// `target.server_name`. A service behind a terminating gateway uses `site_server_name`, which
+    /// is the SNI name that the gateway's callers send.
     fn cluster_name(&self, target: &Target, listener: &Listener, site_server_name: &str) -> String {
         let domain = self.trust_domain;
         let source = &target.source;

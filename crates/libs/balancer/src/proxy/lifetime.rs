@@ -104,8 +104,8 @@ impl Stage {
             mut end,
         } = lifetime;
         // Normally, `retirement` first stops new requests on the connection, and `end` closes it
-        // later. But nothing guarantees that order, so wait for both, and close at once if `end`
-        // comes first.
+        // later. But nothing guarantees that order. If `end` comes first, close the connection at
+        // once, without waiting for `retirement`.
         tokio::select! {
             () = &mut end => {}
             () = retirement => {

@@ -114,8 +114,9 @@ impl Groups {
         }
     }
 
-    /// True if `process` may be treated as part of the child program, judging by its session. It
-    /// must be in the same session as this process, unless `include_detached` has been called.
+    /// True if the Unix session of `process` allows it to be counted as part of the child program.
+    /// By default, `process` must be in the same session as Tribune's own process, `this_process`.
+    /// After `include_detached` has been called, any session is accepted.
     fn is_in_reach(&self, process: Entry, this_process: Entry) -> bool {
         self.includes_detached() || process.session == this_process.session
     }

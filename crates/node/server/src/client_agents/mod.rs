@@ -249,9 +249,10 @@ impl AgentConnection {
         };
         let bytes = work.len();
         let work = agent_message::decode(&work);
-        // Work out who sent this write, before all writes are converted to `WriteOf` below. A
-        // server in a secondary datacenter forwards writes as `WriteIfOwner`, or as `WriteOf` if it
-        // runs an older version of Tribune.
+        // The variant in which a write arrives shows who sent it. A client agent sends `Write`. A
+        // server in a secondary datacenter forwards a write as `WriteIfOwner`, or as `WriteOf` if
+        // it runs an older version of Tribune. Note the sender here, because
+        // `with_caller_and_origin` below erases the difference between these variants.
         //
         // The sender matters later for two reasons. A write that was already forwarded must not be
         // forwarded again. And an older server must not be sent the refusal `NotOwner`, which it

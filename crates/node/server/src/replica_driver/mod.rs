@@ -303,8 +303,9 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         }
     }
 
-    /// Hands a batch of log entries to the disk thread. Without a disk, returns the input that
-    /// reports the batch as written.
+    /// Hands a batch of log entries to the disk thread, and returns `None`. If this server runs
+    /// without a disk, there is nothing to write, so this instead returns an `Input::Log` event
+    /// that tells the replica that the batch is stored.
     fn append(&mut self, batch: Batch) -> Option<Input> {
         self.meter
             .dispatched(&batch, self.disk.is_some(), self.clock.now());

@@ -30,7 +30,8 @@ const RENEWAL_PAUSE: Duration = Duration::from_secs(3);
 /// reports an error. A few failures are normal just after a start. Creating a session requires a
 /// registered node and a leader, and both take a moment. A missing permission is reported at once.
 const QUIET_FAILURES_MAX: u32 = 2;
-/// The timeout for destroying a session, so that a balancer stops promptly even without servers.
+/// The timeout for the request that destroys a session. It lets the load balancer shut down
+/// promptly even if no Tribune server is reachable.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct HeldKey {

@@ -153,10 +153,10 @@ impl Failures {
 
     /// True if enough of the `recent` calls have failed to start or extend an outage.
     fn is_outage(&self, recent: Counts) -> bool {
-        // The proxies of the calling and the called service report their call counts separately.
-        // `requests()` normally returns the called side's count, which is too low if that side's
-        // report has not arrived yet. The share of failed calls would then seem too high. So use
-        // the calling side's count, `sent`, if it is higher.
+        // Count the calls, in order to compute the share that failed. Say that service A calls
+        // service B. The proxies of A and B send separate reports, and `requests()` normally relies
+        // on B's. If B's report is late, that count is too low, and the share of failures would
+        // seem too high. So use the count from A's proxy, `sent`, if it is higher.
         let calls = recent.requests().max(recent.sent);
         let errors = recent.errors();
         let fails_at_least = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);
