@@ -119,7 +119,8 @@ impl EvictedHolders {
             }
         }
         for (session, deadline) in self.deadlines {
-            while Instant::now() < deadline && semaphore::is_session_alive(request, &session).await
+            while Instant::now() < deadline
+                && semaphore::may_session_be_alive(request, &session).await
             {
                 sleep(SESSION_POLL_INTERVAL).await;
             }
@@ -159,7 +160,51 @@ impl EvictedHolders {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+    use tribune_client::{Client, Config};
+
     use super::*;
+
+    /// Answers one request with `status` and `body`, and closes its connection.
+    async fn answer(agent: &TcpListener, status: u16, body: &str) {
+        let (stream, _) = agent.accept().await.unwrap();
+        let mut lines = BufReader::new(stream).lines();
+        while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+        let response = format!(
+            "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut stream = lines.into_inner();
+        stream.write_all(response.as_bytes()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_failed_read_does_not_end_the_wait_for_an_evicted_holder() {
+        let agent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = agent.local_addr().unwrap().to_string();
+        let request = LockRequest {
+            client: Client::new(Config::new(address)).unwrap(),
+            prefix: "job/".to_owned(),
+            key: "job/.lock".to_owned(),
+            holders_max: 1,
+            session_name: String::new(),
+            wait_max: Duration::MAX,
+        };
+        let mut evicted = EvictedHolders::default();
+        evicted.note(Instant::now(), Some(held(1, "a")));
+        evicted.note(Instant::now(), None);
+
+        let mut stopped = std::pin::pin!(evicted.stopped(&request));
+        for (status, body) in [(500, "No cluster leader"), (200, "[]")] {
+            tokio::select! {
+                biased;
+                () = answer(&agent, status, body) => {}
+                () = &mut stopped => panic!("the wait has ended before the session"),
+            }
+        }
+        stopped.await;
+    }
 
     fn held(create_index: u64, holder: &str) -> Sighting {
         Sighting {

@@ -122,11 +122,10 @@ impl Semaphore {
     /// Until then, it could still be running the program that the semaphore protects.
     async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
-            // Each holder of the semaphore locks a KV key of its own, and that key is gone for
-            // `holder`. Usually this means that its session has ended. But someone may also have
-            // deleted the key by hand, while the holder's program is still running. So do not free
-            // the holder's slot as long as its session exists.
-            if is_session_alive(request, &holder).await {
+            // Do not free a holder's semaphore slot while its session exists, because its program
+            // may still be running. The lock-delay check below does not cover this case: if someone
+            // deleted the holder's key by hand, no lock-delay applies.
+            if may_session_be_alive(request, &holder).await {
                 continue;
             }
             if has_lock_delay_passed(request, &contender_key(request, &holder), session).await? {
@@ -354,16 +353,19 @@ pub(super) fn holders_in(pair: &KvPair) -> Vec<String> {
         .collect()
 }
 
-/// Returns true if the session exists. Returns false after an error, or if the token may not read
-/// the session.
-pub(super) async fn is_session_alive(request: &LockRequest, session: &str) -> bool {
+/// Returns true if the session exists, or if a transient error leaves that unknown. A session that
+/// the agent refuses to show counts as ended, because asking again would never reveal more.
+pub(super) async fn may_session_be_alive(request: &LockRequest, session: &str) -> bool {
     let read = request
         .client
         .session()
         .info(session)
         .consistent()
         .timeout(REQUEST_TIME_MAX);
-    matches!(read.await, Ok(Some(_)))
+    match read.await {
+        Ok(found) => found.is_some(),
+        Err(error) => error.is_transient(),
+    }
 }
 
 fn contender_key(request: &LockRequest, session: &str) -> String {
