@@ -293,7 +293,11 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
     let mut output = cut(result.output, limit);
     // If the check belongs to a mesh proxy with a faulty configuration, append what is wrong.
-    let proxy_note = state.proxies.notes.get(&check.row.service_id);
+    let proxy_note = if state.settings.discard_check_output {
+        None
+    } else {
+        state.proxies.notes.get(&check.row.service_id)
+    };
     let has_note_changed = match proxy_note {
         Some(note) => !check.row.output.ends_with(note),
         None => check.history.had_note,

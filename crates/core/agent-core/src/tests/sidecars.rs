@@ -94,6 +94,28 @@ fn the_check_of_a_proxy_ends_with_its_note_and_still_passes() {
 }
 
 #[test]
+fn the_note_about_a_proxy_causes_no_writes_if_output_is_discarded() {
+    let mut world = World::new();
+    world.target.listens.push(secs(0.0)..secs(1e9));
+    let settings = ReloadedSettings {
+        discard_check_output: true,
+        ..ReloadedSettings::default()
+    };
+    world.request(Request::Reload(settings)).unwrap();
+    let facts = ProxyFacts {
+        notes: [(PROXY.into(), "It is behind.".to_owned())].into(),
+        ..ProxyFacts::default()
+    };
+    world.request(Request::Proxies(facts)).unwrap();
+    world.register(WEB).unwrap();
+    world.run_for(30.0);
+
+    let proposals = world.proposals;
+    world.run_for(60.0);
+    assert_eq!(world.proposals, proposals);
+}
+
+#[test]
 fn the_note_about_a_proxy_does_not_outlast_a_restart() {
     let mut world = World::new();
     world.target.listens.push(secs(0.0)..secs(1e9));
