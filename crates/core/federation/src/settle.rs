@@ -72,6 +72,11 @@ pub enum SettleError {
     Superseded(String, String),
     #[error("{0} may deny something to {1}, which this copy keeps: settle both together")]
     InUse(String, String),
+    #[error(
+        "{0} may deny something to the local token {1}: remove it from that token, or delete the \
+         token first"
+    )]
+    InLocalUse(String, String),
     #[error("{0} does not fit the other entries of the source: {1}")]
     Invalid(RowId, String),
     #[error(transparent)]
@@ -336,8 +341,8 @@ pub fn check_source(
 
 /// An operator wants to resolve replication conflicts by resetting the ACL rows in `chosen` to the
 /// primary datacenter's state. That deletes the policies and roles in `chosen` that the primary
-/// lacks. Checks that no token or role whose conflict stays unresolved links to one of them. Rows
-/// without a conflict, such as local tokens, are not searched.
+/// lacks. Checks that no remaining token or role links to one of them. Such a link can only be in a
+/// row that differs from the primary's, or in a local token, which is never replicated.
 ///
 /// # Errors
 /// Fails if a row whose conflict stays unresolved links to a policy or role that would be deleted.
@@ -354,25 +359,41 @@ pub fn check_users(
         else {
             continue;
         };
-        for grant in row.grants() {
-            let Grant::Link {
-                kind, id: acl_id, ..
-            } = grant
-            else {
-                continue;
-            };
-            let linked_id = RowId::acl(*kind, acl_id);
-            if chosen.contains(&linked_id)
-                && let Some(linked_conflict) = copies.conflict(&linked_id)
-                && linked_conflict.kind == ConflictKind::OnlyHere
-            {
-                let user = label(context, id, conflict);
-                let linked = label(context, &linked_id, linked_conflict);
-                return Err(SettleError::InUse(linked, user));
-            }
+        if let Some(linked) = deleted_link(context, row.grants(), chosen) {
+            let user = label(context, id, conflict);
+            return Err(SettleError::InUse(linked, user));
+        }
+    }
+
+    let tokens = context.view.acl().list(AclKind::Token);
+    for token in tokens.filter(|token| !token.is_global()) {
+        if let Some(linked) = deleted_link(context, token.grants(), chosen) {
+            return Err(SettleError::InLocalUse(linked, token.id.clone()));
         }
     }
     Ok(())
+}
+
+/// Returns the `kind/name` of the first policy or role in `grants` that would be deleted if the
+/// rows in `chosen` were reset to the primary datacenter's state.
+fn deleted_link(
+    context: ServerContext<'_>,
+    grants: &[Grant],
+    chosen: &BTreeSet<RowId>,
+) -> Option<String> {
+    for grant in grants {
+        let Grant::Link { kind, id, .. } = grant else {
+            continue;
+        };
+        let linked_id = RowId::acl(*kind, id);
+        if chosen.contains(&linked_id)
+            && let Some(conflict) = context.view.copies().conflict(&linked_id)
+            && conflict.kind == ConflictKind::OnlyHere
+        {
+            return Some(label(context, &linked_id, conflict));
+        }
+    }
+    None
 }
 
 /// Returns our own version of a row that has a replication conflict, or `None` if we deleted the

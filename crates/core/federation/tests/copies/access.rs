@@ -442,6 +442,37 @@ fn a_token_is_not_kept_without_its_role() {
     assert_eq!(settle::check_users(west.context(), &both), Ok(()));
 }
 
+#[test]
+fn a_role_is_not_dropped_while_a_local_token_has_it() {
+    let (mut east, mut west) = pair();
+    let backup = east.clone();
+    east.create(role(4, "denies"));
+    west.copy(&east);
+    let mut holder = local_token(3);
+    let Details::Token(details) = &mut holder.details else {
+        panic!()
+    };
+    details.grants.push(Grant::Link {
+        kind: AclKind::Role,
+        id: id(4),
+        name: String::new(),
+    });
+    west.create(holder);
+    east.restore(&backup);
+    west.copy(&east);
+    assert_eq!(west.conflicts(), [OnlyHere]);
+
+    let chosen = [RowId::acl(AclKind::Role, &id(4))].into();
+    let refusal = settle::check_users(west.context(), &chosen).unwrap_err();
+    let expected = format!(
+        "role/denies may deny something to the local token {}",
+        id(3)
+    );
+    assert!(refusal.to_string().starts_with(&expected), "{refusal}");
+    west.revoke(3);
+    assert_eq!(settle::check_users(west.context(), &chosen), Ok(()));
+}
+
 fn role_with_policy(policy: &str) -> AclRow {
     let link = Grant::Link {
         kind: AclKind::Policy,
