@@ -13,7 +13,7 @@ use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, WILDCARD, kind};
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_state::catalog::{Instance, SERVER_SERVICE};
 
-use crate::discovery_chain::protocol_of;
+use crate::discovery_chain::chain_protocol_of;
 use crate::validation::{InvalidEntry, require};
 
 /// An item of a gateway's list of services.
@@ -242,7 +242,7 @@ pub fn services<E>(
                 // If the gateway's entry includes the service only through `*`, skip the service
                 // unless its protocol matches the listener's.
                 let is_named = named_in_entry.contains(&service.to_ascii_lowercase());
-                if is_named || listener.protocol == protocol_of(entries, service) {
+                if is_named || listener.protocol == chain_protocol_of(entries, service) {
                     reserve(GATEWAY_SERVICE_BYTES + item.hosts.heap_bytes())?;
                     services.push(GatewayService {
                         port: listener.port,

@@ -19,7 +19,7 @@ use tribune_mesh_model::entry::{
 use tribune_mesh_model::{EntryTables, Protocol, WILDCARD, size};
 use tribune_sorted::SortedMap;
 
-use super::{Chain, ChainError, ChainRequest, ChainRoute, ChainSplit, ChainTarget};
+use super::{Chain, ChainError, ChainRequest, ChainRoute, ChainSplit, ChainTarget, chain_protocol};
 use crate::or as or_if_empty;
 
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
@@ -204,14 +204,8 @@ impl<'a> Compiler<'a> {
     /// Records a visit of `service`. The first visit sets the protocol of the discovery chain, and
     /// later ones must match it. Each visit counts towards `STEPS_MAX`.
     fn visit_service(&mut self, service: &str) -> Result<(), ChainError> {
-        // The protocol from `proxy-defaults` applies only if the service has no `service-defaults`
-        // entry. If that entry exists but sets no protocol, the service counts as TCP.
         let entries = self.entries_of(service);
-        let given = entries
-            .defaults
-            .as_ref()
-            .map_or(&self.global_protocol, |defaults| &defaults.protocol);
-        let found = given.known().unwrap_or_default();
+        let found = chain_protocol(entries.defaults.as_ref(), &self.global_protocol);
         let chain = self.request.service;
         let wanted = *self.protocol.get_or_insert(found);
         if found != wanted {

@@ -17,6 +17,7 @@ use tribune_api::duration::GoDuration;
 use tribune_api::schema::is_same_field;
 use tribune_api::service::NodeService;
 use tribune_mesh_model::chain::ChainOverrides;
+use tribune_mesh_model::codec::Keyword;
 use tribune_mesh_model::entry::{
     ServiceDefaults, ServiceResolver, ServiceRoute, ServiceSplit, StoredEntries as _, Subset,
 };
@@ -189,6 +190,26 @@ pub fn protocol_of(entries: &EntryTables, service: &str) -> Protocol {
         .to_lowercase()
         .known()
         .unwrap_or_default()
+}
+
+/// Returns the protocol of a service's discovery chain, which decides whether an ingress listener
+/// routes to the service. It can differ from [`protocol_of`], as [`chain_protocol`] explains.
+pub(crate) fn chain_protocol_of(entries: &EntryTables, service: &str) -> Protocol {
+    let defaults = entries.find::<ServiceDefaults>(service);
+    let global_protocol = entries.proxy_defaults().protocol().to_lowercase();
+    chain_protocol(defaults.as_ref(), &global_protocol)
+}
+
+/// In a discovery chain, the protocol from `proxy-defaults` applies only to a service without a
+/// `service-defaults` entry. If that entry exists but sets no protocol, the service counts as TCP.
+///
+/// Source: Consul's responses, as recorded in transcripts/random/config_entry10.txt.
+fn chain_protocol(
+    defaults: Option<&ServiceDefaults>,
+    global_protocol: &Keyword<Protocol>,
+) -> Protocol {
+    let given = defaults.map_or(global_protocol, |defaults| &defaults.protocol);
+    given.known().unwrap_or_default()
 }
 
 /// Returns true if the `proxies` of a service forward plain TCP connections. The registration of a

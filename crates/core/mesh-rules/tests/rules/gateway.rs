@@ -1,9 +1,11 @@
-//! The hosts that an ingress gateway may serve.
+//! The hosts and services that an ingress gateway may serve.
 
 use serde_json::json;
 use tribune_mesh_model::EntryTables;
 use tribune_mesh_model::entry::Entry;
-use tribune_mesh_rules::gateway::check_hosts;
+use tribune_mesh_rules::gateway::{check_hosts, services};
+
+use crate::entries::with_http;
 
 #[test]
 fn a_gateway_cannot_gain_the_name_of_a_server() {
@@ -32,4 +34,20 @@ fn a_gateway_cannot_gain_the_name_of_a_server() {
         let checked = check_hosts(&entries, &row(host), "consul.", &known);
         assert_eq!(checked.is_ok(), is_allowed, "{host}");
     }
+}
+
+#[test]
+fn a_wildcard_lists_only_the_services_that_the_listener_routes_to() {
+    let entries = with_http(&[
+        json!({ "Kind": "service-defaults", "Name": "http", "Protocol": "http" }),
+        json!({ "Kind": "service-defaults", "Name": "no-protocol" }),
+    ]);
+    let listeners = json!([{ "Port": 1, "Protocol": "http", "Services": [{ "Name": "*" }] }]);
+    let sent = json!({ "Kind": "ingress-gateway", "Name": "edge", "Listeners": listeners });
+    let row = Entry::decode(&sent).unwrap().to_row();
+    let wildcard = ["http", "no-entry", "no-protocol"].map(str::to_owned);
+
+    let listed = services(&entries, &row, &wildcard, |_| Ok::<(), ()>(())).unwrap();
+    let names: Vec<_> = listed.iter().map(|link| &link.service.name).collect();
+    assert_eq!(names, ["http", "no-entry"]);
 }
