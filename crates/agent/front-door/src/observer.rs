@@ -10,7 +10,7 @@ use tribune_balancer::matcher::host;
 use tribune_base::clock::wall_ms;
 use tribune_edge::Edge;
 use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, RouteRow};
-use tribune_routes::model::{Action, Origin, Route, Step, Transport, forwarded_addresses};
+use tribune_routes::model::{Action, Origin, Route, Step, Transport};
 use tribune_routes::report::{
     CertificateRow, Health, ListenerRow, RoutesQuery, RoutesReport, UrlReport, is_ejected,
 };
@@ -106,17 +106,6 @@ impl Observer {
         }
     }
 
-    /// Removes the addresses of trusted proxies from an `X-Forwarded-For` value. For real requests,
-    /// IP allow lists skip those addresses. `explain::explain`, which simulates a request, does not
-    /// know which proxies are trusted, so they must be removed beforehand.
-    fn without_trusted_hops(&self, forwarded_for: &str) -> String {
-        let untrusted: Vec<String> = forwarded_addresses(forwarded_for.as_bytes())
-            .filter(|hop| !self.edge.trusts(*hop))
-            .map(|hop| hop.to_string())
-            .collect();
-        untrusted.join(", ")
-    }
-
     /// Returns a copy of `question` with its forwarding headers as the load balancer would use
     /// them. `X-Forwarded-Proto` counts only if a trusted proxy has sent it.
     fn with_effective_headers(&self, question: &Question) -> Question {
@@ -129,11 +118,6 @@ impl Observer {
                 .headers
                 .retain(|(name, _)| name != "x-forwarded-proto");
         }
-        for (name, value) in &mut question.headers {
-            if name == "x-forwarded-for" {
-                *value = self.without_trusted_hops(value);
-            }
-        }
         question
     }
 
@@ -145,7 +129,9 @@ impl Observer {
         let table = self.edge.table();
         let question = self.with_effective_headers(question);
 
-        let explanation = explain::explain(&table, &self.edge.left_out_instances(), &question)?;
+        let left_out = self.edge.left_out_instances();
+        let is_trusted = |hop| self.edge.trusts(hop);
+        let explanation = explain::explain(&table, &left_out, &question, &is_trusted)?;
         let listener = self
             .listeners
             .iter()
@@ -412,6 +398,31 @@ mod tests {
             );
         }
         assert_eq!(ask(&observer, "http://a/").obstacle, "");
+    }
+
+    #[tokio::test]
+    async fn a_trusted_proxy_is_exempt_from_allow_lists_but_not_from_deny_lists() {
+        let observer = observer(&json!({
+            "listen": ":80",
+            "routes_from_tags": true,
+            "trusted_proxies": ["192.0.2.1"],
+        }));
+        for (list, hop, expected) in [
+            ("allow=ip:10.0.0.0/8", "192.0.2.1", Outcome::Forward),
+            ("allow=ip:10.0.0.0/8", "192.0.2.2", Outcome::Refused),
+            ("deny=ip:192.0.2.0/24", "192.0.2.1", Outcome::Refused),
+        ] {
+            let rows = vec![SharedRow::new(row("web", &format!("urlprefix-a/ {list}")))];
+            observer.edge.set_service("web", rows, &BTreeSet::new());
+            let question = Question {
+                url: "http://a/".to_owned(),
+                headers: vec![("x-forwarded-for".to_owned(), hop.to_owned())],
+                client: Some([10, 0, 0, 1].into()),
+                ..Question::default()
+            };
+            let report = observer.explain(&question).unwrap();
+            assert_eq!(report.explanation.outcome, expected, "{list} {hop}");
+        }
     }
 
     #[tokio::test]

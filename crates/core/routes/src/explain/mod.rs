@@ -10,6 +10,8 @@ mod listing;
 mod other_routes;
 mod question;
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::host;
 use tribune_ordering::Order as _;
@@ -84,6 +86,8 @@ struct Walk<'a> {
     request: Request<'a>,
     /// True if the user has given a client address to simulate.
     knows_client: bool,
+    /// Returns true for the address of one of the balancer's trusted proxies.
+    is_trusted: &'a dyn Fn(IpAddr) -> bool,
     /// The request's path after the rewrites that have been applied so far.
     path: String,
     steps: Vec<StepRow>,
@@ -98,6 +102,7 @@ struct End {
 }
 
 /// Simulates the request that `question` describes, and reports what would happen to it.
+/// `is_trusted` returns true for the address of one of the balancer's trusted proxies.
 ///
 /// # Errors
 /// Fails if the question has no valid URL, or the balancer has no listener for that URL.
@@ -105,11 +110,13 @@ pub fn explain(
     table: &Table,
     left_out: &LeftOutInstances,
     question: &Question,
+    is_trusted: &dyn Fn(IpAddr) -> bool,
 ) -> Result<Explanation, QuestionError> {
     let (request, listener) = question.request(table.settings())?;
     let mut walk = Walk {
         request,
         knows_client: question.client.is_some(),
+        is_trusted,
         path: request.path.to_owned(),
         steps: Vec::new(),
     };
@@ -243,11 +250,7 @@ impl Walk<'_> {
     /// Applies one step of the route. Returns `None` if the request continues after that step.
     fn step(&mut self, route: &Route, step: &Step) -> Option<End> {
         // Some routes apply their IP allow and deny lists to every address in `X-Forwarded-For`.
-        // The addresses of trusted proxies need not be in an allow list, so the caller has already
-        // removed them from the header of this simulated request.
-        let refuses_hop =
-            |value: &[u8]| forwarded_addresses(value).any(|hop| step.refuses_client(hop));
-        if route.tests_every_hop() && self.request.headers.any("x-forwarded-for", &refuses_hop) {
+        if route.tests_every_hop() && self.has_refused_hop(step) {
             self.note(step, "an address in X-Forwarded-For is refused");
             let summary = "the route refuses an address in X-Forwarded-For";
             return Some(End::with_status(Outcome::Refused, FORBIDDEN, summary));
@@ -275,6 +278,13 @@ impl Walk<'_> {
         };
         self.note(step, effect);
         None
+    }
+
+    /// Returns true if `step` is an IP list that refuses an address in `X-Forwarded-For`.
+    fn has_refused_hop(&self, step: &Step) -> bool {
+        let is_refused = |hop: IpAddr| step.refuses_hop(hop, (self.is_trusted)(hop));
+        let has_refused = |value: &[u8]| forwarded_addresses(value).any(is_refused);
+        self.request.headers.any("x-forwarded-for", &has_refused)
     }
 
     /// Applies a redirect. Returns `None` if it does not apply, so that the request continues.

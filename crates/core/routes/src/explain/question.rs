@@ -15,8 +15,7 @@ pub struct Question {
     /// The HTTP method. An empty string means GET.
     pub method: String,
     /// The request's headers. The routing table does not know which proxies are trusted, so the
-    /// caller must remove `X-Forwarded-Proto` unless the client is a trusted proxy, and must remove
-    /// the trusted proxies from `X-Forwarded-For`.
+    /// caller must remove `X-Forwarded-Proto` unless the client is a trusted proxy.
     pub headers: Vec<(String, String)>,
     pub client: Option<IpAddr>,
     /// The name of the listener that receives the request. The default is the listener on the

@@ -46,7 +46,7 @@ fn ask(table: &Table, url: &str, client: Option<[u8; 4]>) -> Explanation {
         client: client.map(Into::into),
         ..Question::default()
     };
-    explain(table, &LeftOutInstances::default(), &question).unwrap()
+    explain(table, &LeftOutInstances::default(), &question, &|_| false).unwrap()
 }
 
 #[test]
@@ -163,6 +163,7 @@ fn a_bad_question_gets_an_error() {
                 listener,
                 ..Question::default()
             },
+            &|_| false,
         )
         .unwrap_err()
     };
@@ -218,7 +219,7 @@ fn a_redirect_to_the_same_url_leaves_the_request_to_the_next_route() {
         ..Question::default()
     };
     assert_eq!(
-        explain(&table, &LeftOutInstances::default(), &question)
+        explain(&table, &LeftOutInstances::default(), &question, &|_| false)
             .unwrap()
             .outcome,
         Outcome::Forward
@@ -238,7 +239,7 @@ fn a_fabio_route_is_refused_for_an_address_that_the_request_has_passed() {
         ..Question::default()
     };
     assert_eq!(
-        explain(&table, &LeftOutInstances::default(), &question)
+        explain(&table, &LeftOutInstances::default(), &question, &|_| false)
             .unwrap()
             .status,
         Some(403)
@@ -282,7 +283,9 @@ fn a_warning_names_its_own_instances_and_not_those_of_one_that_reads_the_same() 
         ..Question::default()
     };
     assert_eq!(
-        explain(&table, &left_out, &question).unwrap().warnings,
+        explain(&table, &left_out, &question, &|_| false)
+            .unwrap()
+            .warnings,
         rows
     );
 }

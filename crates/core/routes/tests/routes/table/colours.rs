@@ -192,6 +192,7 @@ fn a_login_that_is_meant_for_https_keeps_its_priority() {
             url: "https://a/admin".into(),
             ..Question::default()
         },
+        &|_| false,
     );
     assert!(
         found

@@ -395,6 +395,7 @@ fn an_explanation_says_that_a_route_is_down() {
             url: "http://a/".into(),
             ..Question::default()
         },
+        &|_| false,
     );
     assert_eq!(
         found.unwrap().other_routes[0].reason,
