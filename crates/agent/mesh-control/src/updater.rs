@@ -324,10 +324,9 @@ async fn follow_registration(
 /// What to do with a proxy that connected with the agent's default ACL token. The agent checks this
 /// periodically, because the default token can be replaced while the proxy is connected.
 enum TokenCheck {
-    /// The proxy need not reconnect, and keeps the ACL token that it has. This is the result if
-    /// that token has not been replaced, and the proxy's service is the same as when the proxy
-    /// connected. It is also the result while the proxy is not registered, because there is then no
-    /// service to check a new token against.
+    /// The proxy carries on with the ACL token that it has. Neither the default token nor the
+    /// proxy's service has changed. A deregistered proxy is checked like any other, because its
+    /// updater keeps the last registration.
     Unneeded,
     /// The agent should close the connection, so that the proxy reconnects and is authorized afresh
     /// with the current ACL token, such as the agent's new default token.

@@ -506,10 +506,12 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
         // The proxy was deregistered, so it must stop accepting incoming calls. Envoy closes the
         // old listeners whose names start with one of `prefixes`, so add one more prefix:
         //
-        // - If `plan` names a service that the proxy acts for (`identities`), close the listeners
-        //   for exposed HTTP paths. A sidecar's upstream listeners stay open, so that its
-        //   application can still make outgoing calls.
-        // - Otherwise, close all listeners, with the empty prefix that matches every name.
+        // - A proxy with a service identity closes the listeners for its exposed HTTP paths, but
+        //   keeps those for its upstreams. A sidecar always has an identity. A terminating gateway
+        //   has one if a service is linked to it, and `labels` already covers all its listeners.
+        // - A proxy without an identity closes all listeners. The empty prefix matches every name.
+        //   This includes ingress gateways, whose partial configuration is always empty. They get
+        //   one only after their token is revoked. A shortage of memory ends their stream instead.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {
