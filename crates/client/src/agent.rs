@@ -1,7 +1,7 @@
 //! The API of the agent that the client is connected to, including its services and checks.
 //!
 //! Most methods only build a request, which is sent when it is awaited. A request is made of a
-//! `Call` (the HTTP method, the route, and a name to append, which may be empty) and the function
+//! `Call` (the HTTP method, the route, and a name to append, or `NO_NAME`) and the function
 //! that decodes the response: `json`, `list`, `optional` or `nothing`.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use tribune_api::agent::{
 use tribune_api::health::HealthCheck;
 use tribune_api::why::Why;
 
-use crate::call::{Call, Read, Transport, Write, json, list, nothing, optional};
+use crate::call::{Call, NO_NAME, Read, Transport, Write, json, list, nothing, optional};
 use crate::error::Error;
 use crate::monitor::LogStream;
 
@@ -29,7 +29,7 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn itself(&self) -> Read<Self_> {
-        Read::new(self.0, Call::new("GET", "/v1/agent/self", ""), json)
+        Read::new(self.0, Call::new("GET", "/v1/agent/self", NO_NAME), json)
     }
 
     /// Reads the version of the agent.
@@ -41,7 +41,7 @@ impl Agent<'_> {
     /// ```
     #[inline]
     pub fn version(&self) -> Read<Version> {
-        Read::new(self.0, Call::new("GET", "/v1/agent/version", ""), json)
+        Read::new(self.0, Call::new("GET", "/v1/agent/version", NO_NAME), json)
     }
 
     /// The members of the cluster as this agent sees them.
@@ -54,7 +54,7 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn members(&self) -> Read<Vec<Member>> {
-        Read::new(self.0, Call::new("GET", "/v1/agent/members", ""), list)
+        Read::new(self.0, Call::new("GET", "/v1/agent/members", NO_NAME), list)
     }
 
     /// The services registered with this agent, by id.
@@ -66,7 +66,11 @@ impl Agent<'_> {
     /// ```
     #[inline]
     pub fn services(&self) -> Read<BTreeMap<String, AgentService>> {
-        Read::new(self.0, Call::new("GET", "/v1/agent/services", ""), json)
+        Read::new(
+            self.0,
+            Call::new("GET", "/v1/agent/services", NO_NAME),
+            json,
+        )
     }
 
     /// Explains, for each instance of a service, why clients do or do not discover it. Only Tribune
@@ -105,7 +109,7 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn checks(&self) -> Read<BTreeMap<String, HealthCheck>> {
-        Read::new(self.0, Call::new("GET", "/v1/agent/checks", ""), json)
+        Read::new(self.0, Call::new("GET", "/v1/agent/checks", NO_NAME), json)
     }
 
     /// Registers a service with its checks, or replaces the service with the same id. Existing
@@ -117,7 +121,7 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn register_service(&self, service: &ServiceDefinition) -> Write<()> {
-        let call = Call::new("PUT", "/v1/agent/service/register", "").with_json(service);
+        let call = Call::new("PUT", "/v1/agent/service/register", NO_NAME).with_json(service);
         Write::new(self.0, call, nothing)
     }
 
@@ -160,7 +164,7 @@ impl Agent<'_> {
     /// ```
     #[inline]
     pub fn register_check(&self, check: &CheckRegistration) -> Write<()> {
-        let call = Call::new("PUT", "/v1/agent/check/register", "").with_json(check);
+        let call = Call::new("PUT", "/v1/agent/check/register", NO_NAME).with_json(check);
         Write::new(self.0, call, nothing)
     }
 
@@ -208,7 +212,7 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn maintenance(&self, reason: Option<&str>) -> Write<()> {
-        let call = Call::new("PUT", "/v1/agent/maintenance", "");
+        let call = Call::new("PUT", "/v1/agent/maintenance", NO_NAME);
         Write::new(self.0, with_maintenance_params(call, reason), nothing)
     }
 
@@ -248,7 +252,11 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn leave(&self) -> Write<()> {
-        Write::new(self.0, Call::new("PUT", "/v1/agent/leave", ""), nothing)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/agent/leave", NO_NAME),
+            nothing,
+        )
     }
 
     /// Marks a failed member as having left; `prune` removes it at once.
@@ -279,7 +287,7 @@ impl Agent<'_> {
     /// # Errors
     /// The agent cannot be reached, or does not know the level.
     pub async fn monitor(&self, level: &str, as_json: bool) -> Result<LogStream, Error> {
-        let mut call = Call::new("GET", "/v1/agent/monitor", "");
+        let mut call = Call::new("GET", "/v1/agent/monitor", NO_NAME);
         if !level.is_empty() {
             call = call.with("loglevel", level);
         }
@@ -297,7 +305,11 @@ impl Agent<'_> {
     /// # Ok(()) }
     /// ```
     pub fn reload(&self) -> Write<()> {
-        Write::new(self.0, Call::new("PUT", "/v1/agent/reload", ""), nothing)
+        Write::new(
+            self.0,
+            Call::new("PUT", "/v1/agent/reload", NO_NAME),
+            nothing,
+        )
     }
 }
 

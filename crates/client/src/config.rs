@@ -1,5 +1,8 @@
 //! The settings for reaching an agent: its address, the token and TLS, and the `CONSUL_*` variables
 //! that supply them. This module does not open connections.
+//!
+//! `Config` and `Timeouts` hold what a program sets. `Endpoint` is the parsed form of the address,
+//! and `TokenFile` reads a token that may be rotated.
 
 use std::fmt;
 use std::io::Read as _;
@@ -16,6 +19,8 @@ use crate::tls::TlsFiles;
 /// The address of the agent if none is configured.
 pub const ADDRESS_DEFAULT: &str = "127.0.0.1:8500";
 const HOST_DEFAULT: &str = "127.0.0.1";
+/// Limits the read of a token file, which may be a pipe of unknown length: `<(vault read ...)`.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A secret, such as an ACL token. Neither its `Debug` output nor any error reveals it.
 ///
@@ -244,9 +249,6 @@ impl Default for Timeouts {
 /// The file cannot be read or is empty.
 pub fn token_file(path: &str) -> Result<Token, Error> {
     let failed = |reason: String| Error::Invalid(format!("{TOKEN_FILE_FAILED}{reason}"));
-    // The read needs a limit because the path may be a pipe of unknown length, as in
-    // `<(vault read ...)`.
-    const FILE_BYTES_MAX: u64 = 1 << 20;
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
@@ -359,7 +361,7 @@ fn parse_authority<'a>(authority: &'a str, address: &str) -> Result<(&'a str, Op
     if authority.is_empty() || authority.contains('@') || has_bad_brackets(authority) {
         return Err(bad_address(address));
     }
-    if let Some(bracketed) = with_brackets(authority) {
+    if let Some(bracketed) = suggest_brackets(authority) {
         let advice = format!("write an IPv6 address with a port as {bracketed}");
         return Err(Error::Invalid(format!(
             "{}: {advice}",
@@ -403,7 +405,7 @@ pub(crate) fn split_authority(authority: &str) -> (&str, Option<&str>) {
 
 /// Detects an IPv6 address that is followed by an agent's usual port without brackets, as
 /// `$HOST_IP:8500` produces. Returns the correct spelling, such as `[::1]:8500`.
-fn with_brackets(authority: &str) -> Option<String> {
+fn suggest_brackets(authority: &str) -> Option<String> {
     let (host, port) = authority.rsplit_once(':')?;
     let host: std::net::Ipv6Addr = host.parse().ok()?;
     matches!(port, "8500" | "8501").then(|| format!("[{host}]:{port}"))

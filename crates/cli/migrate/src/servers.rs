@@ -1,8 +1,9 @@
-//! Manages Consul's servers as processes: probes whether they run, runs the operator's commands
-//! that stop and start them, and finds their HTTP APIs.
+//! Manages Consul's servers as processes. `probe` finds out whether they run, `Requests` has them
+//! stopped or started, and `Routes` finds their HTTP APIs. A server is stopped or started by a
+//! shell command that the operator supplies, such as `-stop-command`, or else by the operator.
 //!
-//! Invariant: only a refused connection counts as stopped, never a timeout or an exit status.
-//! The exception is a server whose machine the operator has declared to be switched off.
+//! Invariant: only a refused connection counts as stopped, never a timeout or an exit status. The
+//! exception is a server whose machine the operator has declared to be switched off.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IsTerminal};
@@ -47,9 +48,8 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 /// The connect timeout for a server that the operator has declared to be switched off. It is short,
 /// because no answer is expected.
 const SWITCHED_OFF_CONNECT_TIME_MAX: Duration = Duration::from_millis(100);
-/// The operator can supply a shell command that stops a Consul server (`-stop-command`). Before the
-/// migration exits, it normally waits up to this long for such commands to finish. Any that take
-/// longer are left running.
+/// How long the migration waits for the operator's stop or start commands before it exits. Commands
+/// that take longer are left running.
 const COMMAND_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The addresses of the Raft ports, by node name.
@@ -126,11 +126,8 @@ pub(crate) struct Requests {
     script: Option<String>,
     /// The word for the action in messages, such as "stop".
     verb: &'static str,
-    /// The servers whose stop or start has already been requested, so that it is requested only
-    /// once. The value is the process of the operator's stop or start command, while that is
-    /// running.
-    ///
-    /// `None` means that no command runs: it has ended, or the operator acts by hand.
+    /// The servers whose stop or start has been requested, so that each is requested only once. The
+    /// value is `None` if the shell command has ended, or if the operator acts by hand.
     requested: SortedMap<String, Option<RunningCommand>>,
 }
 
@@ -188,12 +185,9 @@ impl Requests {
         Ok(())
     }
 
-    /// Probes whether each of Consul's `servers` is running, and finds the servers for which
-    /// `is_done` returns false. To stop or start each of them, it runs the operator's shell
-    /// command, or prints an instruction if the operator has given no command.
+    /// Probes `servers`, and requests the stop or start of each one for which `is_done` is false.
     ///
-    /// Returns the names of the servers that are not done yet, formatted for a message, or `None`
-    /// if all are done.
+    /// Returns the names of those servers, formatted for a message, or `None` if all are done.
     pub async fn ask_for_rest(
         &mut self,
         console: &mut Console,
@@ -216,10 +210,8 @@ impl Requests {
         Ok(Some(listed(pending.keys())))
     }
 
-    /// `ask` stops or starts each server only once, and remembers in `requested` that it has done
-    /// so. This function removes the servers for which `is_done` is true from that map, so that
-    /// `ask` can stop a server again if someone restarts it. A server stays in the map while its
-    /// stop or start command is still running.
+    /// Forgets the requests for the servers for which `is_done` is true, so that `ask` can stop a
+    /// server again if someone restarts it. A request is kept while its shell command still runs.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
         self.requested
             .retain(|name, running| running.is_some() || !is_done(name));
@@ -306,21 +298,8 @@ impl Routes {
     /// Returns a client for the HTTP API of the server `name`, whose Raft address is `raft`. An
     /// address is accepted only if the agent there reports that name.
     pub async fn reach(&self, name: &str, raft: SocketAddr) -> Result<Client, Unreachable> {
-        let entry = consul::address(&self.entry);
-        let mut addresses = Vec::new();
-        if let Some(address) = self.given.get(name) {
-            addresses.push(address.clone());
-        } else {
-            // First try the address that the operator gave on the command line, which may be this
-            // very server. Then try the same HTTP port on the server's own host.
-            addresses.push(entry.to_owned());
-            if let Some(guessed) = on_host(entry, raft) {
-                addresses.push(guessed);
-            }
-        }
-
         let mut reason = String::new();
-        for address in &addresses {
+        for address in &self.addresses_to_try(name, raft) {
             match self.identify(address).await {
                 Ok((client, node)) if node == name => return Ok(client),
                 Ok((_, node)) => reason = format!("{address} is the agent {node}"),
@@ -332,6 +311,19 @@ impl Routes {
             host: raft.ip(),
             reason,
         })
+    }
+
+    /// Lists the addresses at which the HTTP API of the server `name` may be, in the order to try.
+    fn addresses_to_try(&self, name: &str, raft: SocketAddr) -> Vec<String> {
+        if let Some(address) = self.given.get(name) {
+            return vec![address.clone()];
+        }
+        // The agent that the operator has named may be this very server. Otherwise, the server
+        // may have the same HTTP port on its own host.
+        let entry = consul::address(&self.entry);
+        let mut addresses = vec![entry.to_owned()];
+        addresses.extend(on_host(entry, raft));
+        addresses
     }
 
     pub async fn reach_all(&self, servers: &Servers) -> ServerApis {

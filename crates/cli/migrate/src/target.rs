@@ -28,8 +28,8 @@ pub(crate) const FLAG: Flag = Flag::text(
 
 /// The pause before a request is repeated. A leader election lasts several such pauses.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How long to wait for Tribune to announce its servers to Consul's agents, once it accepts writes.
-/// A longer delay means that something prevents the announcement, so waiting more would not help.
+/// How long to wait for Tribune to offer its servers to Consul's agents, once it accepts writes. A
+/// longer delay means that something prevents the offer, so waiting more would not help.
 const OFFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A client for one of Tribune's servers.
@@ -38,8 +38,7 @@ pub(crate) struct Tribune {
     /// How long a failed request is retried, to outlast an election or a restart. Every request
     /// that this type sends is safe to repeat.
     retry_time_max: Duration,
-    /// How long to wait for one of Tribune's servers to advertise itself in gossip as a Consul
-    /// server. Consul's agents send it no requests until it does.
+    /// How long to wait until one of Tribune's servers is offered to Consul's agents.
     offer_time_max: Duration,
 }
 
@@ -65,9 +64,8 @@ impl Tribune {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
-        // `offer_time_max` is how long we wait for Tribune's servers to advertise themselves to
-        // Consul's agents. The operator does not have to do anything by hand for that, so
-        // `is_manual` is false, which selects the shorter of the two defaults for `-timeout`.
+        // Tribune offers its servers without the operator's help, so the shorter of the two
+        // defaults for `-timeout` applies.
         let is_manual = false;
         let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;
@@ -77,7 +75,7 @@ impl Tribune {
         })
     }
 
-    /// Asks Tribune whether it accepts writes, and which servers are in its gossip pool.
+    /// Reads Tribune's mode, and the servers in its gossip pool.
     pub async fn report(&self) -> Result<ModeReport, Failure> {
         let address = consul::address(&self.client);
         let report = self.retry(is_transient, async || consul::get(&self.client, PATH).await);
@@ -91,12 +89,11 @@ impl Tribune {
         })
     }
 
-    /// Polls `/v1/operator/mode`, which says whether Tribune accepts writes, until `can_believe`
-    /// returns true for a response.
+    /// Polls Tribune's mode until `can_believe` accepts a report.
     ///
-    /// A server without a leader may report an outdated mode. `can_believe` decides whether such a
-    /// response is good enough for the caller. It should accept every response from a server that
-    /// has a leader, because the error after a timeout says that the leader is missing.
+    /// A server without a leader may report an outdated mode. `can_believe` should accept every
+    /// report from a server that has a leader, because the error after a timeout blames a missing
+    /// leader.
     pub async fn believable_report(
         &self,
         can_believe: impl Fn(&ModeReport) -> bool,
@@ -119,8 +116,7 @@ impl Tribune {
         }
     }
 
-    /// Sets whether the Tribune cluster accepts writes, and whether its servers advertise
-    /// themselves as servers to Consul's agents.
+    /// Sets the mode of Tribune's cluster.
     ///
     /// `stopped` names the Consul servers that are known to be stopped. Tribune tells all agents by
     /// gossip that these servers are down, so that the agents stop calling them.
@@ -138,14 +134,12 @@ impl Tribune {
             .map_err(failed(error_context))
     }
 
-    /// Waits until at least one Tribune server has announced itself to Consul's client agents, so
-    /// that they can send it requests. Returns at once if there are no such agents, and fails after
-    /// `offer_time_max`.
+    /// Waits until at least one Tribune server is offered to Consul's client agents. Returns at
+    /// once if there are no such agents, and fails after `offer_time_max`.
     pub async fn await_offer(&self) -> Result<(), Failure> {
         let began = Instant::now();
         loop {
-            let mut report = self.report().await?;
-            self.take_foreign_servers(&mut report).await?;
+            let report = self.report_of_own_cluster().await?;
             if !has_unserved_agents(&report) {
                 return Ok(());
             }
@@ -163,7 +157,8 @@ impl Tribune {
     /// enabled, because Consul's agents might use that cluster instead of this one. Servers that
     /// gossip lists as failed count too, until they are removed from the pool.
     pub async fn refuse_other_clusters(&self) -> Result<(), Failure> {
-        let mut others = self.take_foreign_servers(&mut self.report().await?).await?;
+        let mut report = self.report().await?;
+        let mut others = self.take_foreign_servers(&mut report).await?;
         others.retain(|server| server.serves_consul_agents);
         if others.is_empty() {
             return Ok(());
@@ -201,10 +196,16 @@ impl Tribune {
         Ok(report.servers.extract_if(.., is_foreign).collect())
     }
 
-    /// The servers of this cluster that are alive in the pool.
-    pub async fn living_servers(&self) -> Result<Servers, Failure> {
+    /// Reads Tribune's mode like `report`, but leaves out the servers of other clusters.
+    async fn report_of_own_cluster(&self) -> Result<ModeReport, Failure> {
         let mut report = self.report().await?;
         self.take_foreign_servers(&mut report).await?;
+        Ok(report)
+    }
+
+    /// The servers of this cluster that are alive in the pool.
+    pub async fn living_servers(&self) -> Result<Servers, Failure> {
+        let report = self.report_of_own_cluster().await?;
         let alive = report.servers.into_iter().filter(|server| server.alive);
         Ok(alive
             .filter_map(|server| Some((server.name, server.address.parse().ok()?)))
@@ -295,9 +296,8 @@ impl Tribune {
     }
 }
 
-/// Returns true if at least one running Tribune server advertises itself to Consul's agents, so
-/// that they can send it requests. During parts of a migration, Tribune hides its servers from
-/// those agents.
+/// Returns true if at least one living Tribune server is offered to Consul's agents, so that they
+/// can send it requests.
 pub(crate) fn is_offered(report: &ModeReport) -> bool {
     report
         .servers

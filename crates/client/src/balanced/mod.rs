@@ -266,6 +266,7 @@ impl BalancedService {
         loop {
             let instance = match self.pick_other(&tried).await {
                 Ok(instance) => instance,
+                // The failure of the previous instance says more than the lack of another one.
                 Err(error) => return Err(last_error.unwrap_or(error)),
             };
             let time_max = settings.attempt_time_max;
@@ -372,8 +373,7 @@ impl fmt::Debug for BalancedService {
 #[derive(Debug)]
 #[must_use = "the request is over when this is dropped"]
 pub struct PickedInstance {
-    /// When the load balancer was created. The balancer expresses all times as durations since this
-    /// instant, so `report` needs it to say when the request ended.
+    /// The start of the balancer's clock, which `report` needs to say when the request ended.
     began: Instant,
     target: Target,
     /// Counts the request as in flight until it is dropped.
@@ -501,14 +501,7 @@ async fn watch_instances(settings: Settings, began: Instant, known: watch::Sende
         slow_start: Duration::ZERO,
     };
     let empty_selection = Arc::new(Selection::new(selection_settings));
-    // Store the balancing settings, with a list of instances that is still empty. Return `false` so
-    // as not to wake the requests that are waiting for instances.
-    known.send_if_modified(|known| {
-        if !known.selection.is_known {
-            known.selection = empty_selection.clone();
-        }
-        false
-    });
+    store_initial_selection(&known, &empty_selection);
 
     let transport = read.transport.clone();
     let mut changes = read.clone().watch();
@@ -531,13 +524,9 @@ async fn watch_instances(settings: Settings, began: Instant, known: watch::Sende
                 continue;
             }
         };
-        // If the service has no healthy instance left, find out why its instances have vanished, by
-        // looking up their nodes in the catalog. If a node is still there, its instances were
-        // really deregistered.
-        //
-        // If the node is gone too, its agent has left the cluster, as an agent can do when it is
-        // stopped for a restart. The instances may well be running, so the new `Selection` keeps
-        // using them for a while.
+        // If the service has no healthy instance left, look up the nodes of the vanished instances.
+        // If a node is still in the catalog, its instances were really deregistered. If it is gone
+        // too, its agent may only be restarting, so its instances stay in use for a while.
         let missing = known.borrow().selection.missing_nodes(&instances);
         let departed = departed_nodes(&transport, missing).await;
         known.send_modify(|known| {
@@ -555,8 +544,18 @@ async fn watch_instances(settings: Settings, began: Instant, known: watch::Sende
     }
 }
 
-/// Returns those of `nodes` that are missing from the catalog. Their agents may just be restarting,
-/// so the caller keeps using their service instances for a while. A node whose lookup fails is
+/// Stores `empty`, a selection with the balancing settings but no instances, unless instances are
+/// already known. Requests that are waiting for instances are not woken.
+fn store_initial_selection(known: &watch::Sender<KnownInstances>, empty: &Arc<Selection>) {
+    known.send_if_modified(|known| {
+        if !known.selection.is_known {
+            known.selection = empty.clone();
+        }
+        false
+    });
+}
+
+/// Returns those of `nodes` that are missing from the catalog. A node whose lookup fails is
 /// returned too, so that its instances stay in use in case of doubt.
 async fn departed_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
     let mut departed = BTreeSet::new();

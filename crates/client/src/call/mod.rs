@@ -21,6 +21,11 @@ use crate::watch::Watch;
 /// The last argument of `Call::new` for a path to which no key, service name or id is appended.
 pub(crate) const NO_NAME: &str = "";
 
+/// How long a blocking query waits by default. The agent uses the same default.
+///
+/// Source: Consul 2.1 documentation, "Blocking queries".
+pub const WAIT_DEFAULT: Duration = Duration::from_secs(300);
+
 /// The result of a read, together with the metadata from its response headers.
 ///
 /// ```no_run
@@ -255,9 +260,8 @@ impl<T: 'static> IntoFuture for Read<T> {
 #[derive(Debug)]
 #[must_use = "a write does nothing until it is awaited"]
 pub struct Write<T>(
-    // `Read` has all the code for sending a request, so a write reuses it. But `Read` also has
-    // methods that send its request repeatedly, such as `watch`. Keeping this field private makes
-    // them unavailable for a write.
+    // A write reuses the sending code of `Read`. The field is private to hide the methods that send
+    // a request repeatedly, such as `watch`.
     Read<T>,
 );
 
@@ -310,11 +314,6 @@ impl<T: 'static> IntoFuture for Write<T> {
         self.0.into_future()
     }
 }
-
-/// How long a blocking query waits by default. The agent uses the same default.
-///
-/// Source: Consul 2.1 documentation, "Blocking queries".
-pub const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
 mod tests {

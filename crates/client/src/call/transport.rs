@@ -1,6 +1,10 @@
 //! `Transport` sends requests with a client's settings, token and connections. Clones are cheap.
 //!
-//! Its main methods return boxed futures, because an `async fn` would be compiled again in each
+//! `send` reads a whole response, `upload` streams the request's body, and `open` streams the
+//! response. Each adds the client's default parameters, builds the HTTP request, and passes it to
+//! the connection pool. A request's *target* is its path and query.
+//!
+//! `send` and `upload` return boxed futures, because an `async fn` would be compiled again in each
 //! calling crate.
 
 use std::fmt;
@@ -121,9 +125,6 @@ impl Transport {
                 return self.send_once(call).await;
             }
             let reply = self.send_once(&exact::transaction(call)?).await?;
-            // The key cannot be written in a URL path, so we have sent a transaction in place of
-            // `call`. Convert the transaction's result into the reply that the caller expects from
-            // the KV endpoint.
             exact::answer(call, reply)
         })
     }
@@ -146,33 +147,31 @@ impl Transport {
     }
 
     /// Remembers the reason that the agent gives for a 403 response.
-    fn note_denial<T>(&self, answer: &Response<T>) {
-        if answer.status() == 403
+    fn note_denial<T>(&self, response: &Response<T>) {
+        if response.status() == 403
             && let Ok(mut last_denial) = self.shared.last_denial.lock()
         {
-            let reason = answer.headers().get(tribune_api::acl::REASON_HEADER);
+            let reason = response.headers().get(tribune_api::acl::REASON_HEADER);
             *last_denial = reason
                 .and_then(|text| text.to_str().ok())
                 .map(str::to_owned);
         }
     }
 
-    /// Converts a timeout or a connection error into `Error::Transport`.
-    ///
-    /// After a timeout, this also closes the pooled connections to the agent that are not in use.
-    /// They have probably stopped working too, and would make later requests hang.
+    /// Converts a timeout or a connection error into `Error::Transport`. A timeout also closes the
+    /// idle connections to the agent.
     fn to_transport_result<T>(
         &self,
         call: &Call,
         target: &str,
-        answer: Result<Result<T, Cause>, Elapsed>,
+        response: Result<Result<T, Cause>, Elapsed>,
     ) -> Result<T, Error> {
-        let answer = answer.unwrap_or_else(|elapsed| {
+        let response = response.unwrap_or_else(|elapsed| {
             // If one connection to the agent hangs, the others probably do too.
             self.shared.pool.close_idle();
             Err(Cause::timed_out("no answer in time", elapsed))
         });
-        answer.map_err(|cause| {
+        response.map_err(|cause| {
             // The method is spelled as in the error messages of Go's HTTP client.
             let method = match call.method {
                 "GET" => "Get",
@@ -240,14 +239,14 @@ impl Transport {
         let wait = call.wait.unwrap_or_default();
         let limit = call.time_max.unwrap_or(self.timeouts.answer) + wait + wait / 16;
         let sent = timeout(limit, sending).await;
-        let answer = self.to_transport_result(call, target, sent)?;
-        self.note_denial(&answer);
-        let status = answer.status().as_u16();
-        let meta = parse_meta(answer.headers());
+        let response = self.to_transport_result(call, target, sent)?;
+        self.note_denial(&response);
+        let status = response.status().as_u16();
+        let meta = parse_meta(response.headers());
         Ok(Reply {
             status,
             path: call.path.clone(),
-            body: answer.into_body(),
+            body: response.into_body(),
             meta,
         })
     }

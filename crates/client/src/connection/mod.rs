@@ -1,5 +1,8 @@
 //! A small pool of HTTP/1.1 connections to one agent.
 //!
+//! A new connection is opened in three steps: dial the agent or its proxy, perform the TLS
+//! handshake if TLS is configured, and start HTTP. Only `Pool::send` reuses connections.
+//!
 //! Invariant: once a request has been written to a connection, it is retried only if it is a `GET`.
 //! The pool therefore never sends a write twice.
 
@@ -110,6 +113,7 @@ impl Pool {
                         // The agent had closed the idle connection: nothing was sent.
                         request = unsent;
                     } else if let Some(copy) = &copy_for_retry {
+                        // The request may have been sent, but it is safe to repeat.
                         request = copy.clone().map(request_body);
                     } else {
                         return Err(failed.into_error().into());

@@ -55,8 +55,8 @@ pub struct Exchange {
     pub driver: JoinSet<()>,
 }
 
-/// Says how to reach the server for one HTTP request: which proxy to use, if any, and which name to
-/// expect in the server's TLS certificate. The caller attaches this to the request as an extension.
+/// The proxy and the TLS server name for one HTTP request. The caller attaches this to the request
+/// as an extension.
 #[derive(Clone, Debug, Default)]
 pub struct Route {
     pub skips_proxy: bool,
@@ -220,8 +220,7 @@ async fn connect(
     } else {
         Proxies::from_lookup(variable).find(uses_tls, host, endpoint.port())?
     };
-    // We need only one connection. We create a `Pool` anyway, because it has the code for
-    // connecting with TLS and through an HTTP proxy.
+    // A `Pool` is created for this single connection, because it has the code for TLS and proxies.
     let pool = Pool::new(endpoint, tls_config, route.server_name, proxy);
     adapt_request(request, &url, &pool)?;
     Ok(pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?)

@@ -208,24 +208,6 @@ impl std::error::Error for Error {
     }
 }
 
-/// Returns true if a response reports a temporary problem. Consul uses status 500 both for its own
-/// problems and for most invalid requests, so only the body can tell them apart.
-fn is_unavailable(status: u16, body: &str) -> bool {
-    match status {
-        // Too Many Requests.
-        429 => true,
-        500 => {
-            body.is_empty()
-                || UNAVAILABLE_MESSAGES
-                    .iter()
-                    .any(|message| body.contains(message))
-        }
-        // 501 means Not Implemented. That is not a temporary outage, so a retry would not help.
-        501 => false,
-        _ => status > 500,
-    }
-}
-
 /// Fragments of the errors that servers and agents return while they cannot reach each other, are
 /// electing a leader or are restarting. These fragments do not occur in any known response to an
 /// invalid request.
@@ -251,6 +233,24 @@ const UNAVAILABLE_MESSAGES: &[&str] = &[
     "rate limit exceeded",
     "try again later",
 ];
+
+/// Returns true if a response reports a temporary problem. Consul uses status 500 both for its own
+/// problems and for most invalid requests, so only the body can tell them apart.
+fn is_unavailable(status: u16, body: &str) -> bool {
+    match status {
+        // Too Many Requests.
+        429 => true,
+        500 => {
+            body.is_empty()
+                || UNAVAILABLE_MESSAGES
+                    .iter()
+                    .any(|message| body.contains(message))
+        }
+        // 501 means Not Implemented. That is not a temporary outage, so a retry would not help.
+        501 => false,
+        _ => status > 500,
+    }
+}
 
 /// Formats an I/O error as Go does: with a lower-case first letter, and without `(os error N)`.
 #[doc(hidden)]

@@ -1,13 +1,13 @@
-//! A distributed lock on a key. It follows the convention of Consul's clients, so that they and
-//! this client exclude each other: a flag value marks the key as a lock, and a session with a TTL
-//! holds it. Semaphores are not supported.
+//! A distributed lock on a key. As with Consul's clients, so that they and this one exclude each
+//! other, a flag value marks the key as a lock, and a session with a TTL holds it. Semaphores are
+//! not supported. Points in time, such as deadlines, are `Duration`s on the clock of `clock::now`.
 //!
-//! Points in time, such as deadlines, are `Duration`s on the clock of `clock::now`.
+//! `try_acquire` calls `compete` once for each session, which repeats `attempt` until it holds the
+//! key.
 //!
 //! Invariant: a [`LockGuard`] reports the lock as lost before another program can acquire it, and
-//! as soon as a response shows that its session no longer holds the key.
-//!
-//! Source: Consul 2.1 documentation, "Sessions and distributed locks" and "Sessions".
+//! as soon as a response shows that its session no longer holds the key. Source: Consul 2.1
+//! documentation, "Sessions and distributed locks" and "Sessions".
 
 mod contest;
 mod session;
@@ -35,6 +35,9 @@ pub const LOCK_SESSION_NAME: &str = "Consul API Lock";
 
 /// Stands for an unlimited wait, but is small enough not to overflow any clock.
 const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+
+/// The pause after the servers have refused to lock a key that seemed to be free.
+const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
 /// A lock that is not held yet; see [`crate::Client::lock`].
 ///
@@ -182,18 +185,15 @@ impl Lock {
         let any_index = 1;
         let blocking_query = Kv(&self.transport).get(&self.key).after(any_index).call;
         if !exact::is_clean(&blocking_query.path) {
-            // The holder of a lock watches its key with a blocking query. But this key cannot be
-            // put into a URL, as is the case with `a//b`. The client reads such a key through
-            // `/v1/txn`, which does not support blocking queries.
-            //
-            // So the key must be refused. Converting a sample blocking query into a transaction
-            // always fails, and we do it only to get the error that explains the problem.
+            // Such a key is read through `/v1/txn`, which has no blocking queries. So this
+            // conversion fails, and its error explains the problem.
             exact::transaction(&blocking_query)?;
         }
         Ok(())
     }
 
     /// Creates a session, and competes for the lock with it until the deadline.
+    /// Returns `None` if the deadline passes first.
     async fn compete(
         &self,
         deadline: Duration,
@@ -216,10 +216,8 @@ impl Lock {
     /// Waits until the session holds the lock's key, and returns the time at which the request that
     /// proved this was sent. Returns `None` if the deadline passes first.
     ///
-    /// This function retries failed requests with the same session. If the session is lost, it
-    /// returns an error, and `try_acquire` tries again with a new session. `failures` tracks how
-    /// long requests have been failing, and is shared with `try_acquire`, so that one time limit
-    /// covers both kinds of retry.
+    /// Failed requests are retried here, but a lost session is left to `try_acquire`. Both share
+    /// `failures`, so that one time limit covers both kinds of retry.
     async fn wait_until_held(
         &self,
         session: &str,
@@ -278,10 +276,9 @@ impl Lock {
             return Ok(Attempt::Held { sent_at });
         }
         waiter.refused();
-        // The key looked free, but the servers have refused us the lock, for example because the
-        // previous holder's lock-delay has not passed. Pause before the next attempt. That attempt
-        // starts with a blocking query on the key, but the query can return early and often if the
-        // key does not exist. Without the pause, we could end up in a busy loop.
+        // The key looked free but was refused, for example during the previous holder's lock-delay.
+        // Pause to avoid a busy loop: the next blocking query can return early if the key is
+        // absent.
         sleep(REFUSED_PAUSE).await;
         Ok(Attempt::NotHeld)
     }
@@ -308,9 +305,6 @@ fn detect_lost_session(error: Error, session: &str) -> Error {
         _ => error,
     }
 }
-
-/// The pause after the servers have refused to lock a key that seemed to be free.
-const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
 /// A held lock. Dropping the guard releases the lock in the background, which works only while the
 /// tokio runtime is running. Call [`LockGuard::release`] before the program exits. Otherwise the

@@ -21,23 +21,47 @@ use crate::session::lease::{LOCK_DELAY_DEFAULT, Lease};
 use crate::session::{KeepAlive, Sessions, clock};
 use crate::watch::next_index;
 
+/// The timeout of one request for a lock, after which the request is retried. It is longer than an
+/// election takes.
+pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
+/// The pause between retries. It bounds how long it takes to notice that an agent is back.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How long to keep retrying a request to destroy a session. After this time, the servers have
+/// expired the session themselves, unless they are down too.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
+/// How long a program has to stop its work after its lock is lost, before the session is destroyed.
+///
+/// This must exceed the one second that `tribune lock` gives its child process to stop. A competing
+/// `tribune lock` can take the end of the session as the sign to start its own child.
+const STOP_TIME: Duration = Duration::from_secs(2);
+/// The `wait` time of the blocking query with which a lock's holder watches the key. It is short,
+/// so that a dead connection is noticed soon.
+const CHANGE_WAIT: Duration = Duration::from_secs(5);
+
+/// What to do with a lock's key before its session is destroyed.
+#[derive(Clone, Copy)]
+enum KeyCleanup {
+    /// Release the key, so that the next holder need not wait for the lock-delay. This is safe only
+    /// if the program has stopped using the lock.
+    Release,
+    /// Leave the key held, so that the lock-delay keeps other programs out for a while.
+    LeaveHeld,
+}
+
 pub(super) struct LockSession {
     pub(super) lock: Lock,
     /// Renews the session in the background, and reports when it is lost.
     pub(super) alive: KeepAlive,
-    /// When this `LockSession` is dropped, it spawns a task on this runtime to destroy the session.
-    /// The handle is stored because the drop may happen on a thread that has no Tokio runtime.
+    /// The runtime that destroys the session after a drop, which may happen on a thread without
+    /// one.
     runtime: Handle,
     /// True once the session is destroyed, so that a drop has nothing to clean up.
     has_ended: bool,
 }
 
 impl LockSession {
-    /// Creates a session, and waits for the agent's response until `deadline`.
-    ///
-    /// If the deadline is very near or has passed, the request still gets the usual timeout of a
-    /// lock request (`REQUEST_TIME_MAX`), so that it has a chance to succeed. The wait never
-    /// exceeds the client's own timeout.
+    /// Creates a session, and waits for the agent's response until `deadline`. The request gets at
+    /// least `REQUEST_TIME_MAX`, so that it can succeed, and at most the client's own timeout.
     ///
     /// # Errors
     /// The request fails, or the runtime shuts down.
@@ -83,17 +107,9 @@ impl LockSession {
         self.alive.id()
     }
 
-    /// Records that the session has acquired the lock's key, as proved by a request that was sent
-    /// at `sent`. From then on, the key is watched, and the lock is reported as lost if the session
-    /// stops holding the key, or if renewals fail for too long.
-    ///
-    /// After a loss, the session may still hold the key on the servers, so a background task
-    /// destroys the session a little later. The program may still be working at that point, so
-    /// other programs should be kept out for a while. The task therefore destroys the session
-    /// without releasing the key, which makes the servers apply the lock-delay.
-    ///
-    /// If the program drops this `LockSession` before then, it has stopped working. The task is
-    /// then cancelled, and the key is released before the session is destroyed.
+    /// Records that the session holds the lock's key, as proved by a request that was sent at
+    /// `sent`. From then on, the lock is reported as lost if the session stops holding the key, or
+    /// if renewals fail for too long.
     pub(super) fn hold(&mut self, sent: Duration) {
         self.alive.confirm(sent);
         let lock = self.lock.clone();
@@ -102,12 +118,15 @@ impl LockSession {
             // A key that can no longer be read counts as lost too.
             let _ = watch_until_lost(lock, id).await;
         });
+
+        // After a loss, the session may still hold the key, and the program may still be working.
+        // If the program drops this `LockSession` in time, this task is cancelled, and `drop`
+        // releases the key instead.
         let lock = self.lock.clone();
         let id = self.id().to_owned();
         self.alive.after_loss(async move {
             sleep(STOP_TIME).await;
-            let releases_key = false;
-            destroy_with_retries(lock, id, releases_key).await;
+            destroy_with_retries(lock, id, KeyCleanup::LeaveHeld).await;
         });
     }
 
@@ -155,8 +174,8 @@ impl Drop for LockSession {
         if self.has_ended {
             return;
         }
-        let releases_key = true;
-        let cleanup = destroy_with_retries(self.lock.clone(), self.id().to_owned(), releases_key);
+        let cleanup =
+            destroy_with_retries(self.lock.clone(), self.id().to_owned(), KeyCleanup::Release);
         self.runtime.spawn(cleanup.boxed());
     }
 }
@@ -179,33 +198,28 @@ async fn release_key(lock: &Lock, session: &str, time_max: Duration) -> Result<b
         .await
 }
 
-/// Releases the lock's key, and recovers if that request fails with a transient error.
+/// Releases the lock's key. Returns false if the first request finds that the session does not hold
+/// it.
 ///
-/// After such an error, we do not know whether the release will take effect. It may only be slow,
-/// or it may have been dropped in an election. So we do two things concurrently: we watch the key
-/// to see whether it becomes free, and we send the release again.
+/// After a transient error, the release may only be slow, or may have been dropped in an election.
+/// So this repeats the release, and meanwhile watches whether the key becomes free.
 async fn release_key_with_retries(
     lock: &Lock,
     session: &str,
     time_max: Duration,
 ) -> Result<bool, Error> {
     match release_key(lock, session, time_max).await {
-        // The agent has responded with a transient error, so try again to release the key.
-        //
-        // If the agent has not responded at all, we do not keep the caller waiting, and return the
-        // error. The caller then drops the `LockSession`, which starts a background task that keeps
-        // trying to release the key.
+        // Retry only if the agent has responded, so that a silent agent does not keep the caller
+        // waiting. Dropping the `LockSession` then retries in the background.
         Err(error @ Error::Status { .. }) if error.is_transient() => {
             tokio::select! {
                 biased;
-                // Succeed as soon as a read shows that our session has let go of the key. If
-                // reading the key fails, this branch is disabled, and the branch below keeps
-                // repeating the release request.
+                // If reading the key fails, this branch is disabled, and the release is still
+                // repeated.
                 Ok(()) = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
                 retried = timeout(time_max, repeat_release(lock, session, time_max)) => {
-                    // The first request to release the key may have taken effect despite its error.
-                    // A retry would then report that the session did not hold the key. So return
-                    // `true` after any successful retry, whatever the retry has reported.
+                    // The first release may have taken effect despite its error, so a retry that
+                    // finds the key not held counts as a success too.
                     match retried {
                         Ok(outcome) => outcome.map(|()| true),
                         Err(_elapsed) => Err(error),
@@ -238,21 +252,16 @@ async fn destroy(lock: &Lock, session: &str, time_max: Duration) -> Result<(), E
 }
 
 /// Destroys a session, and retries after transient errors for up to `RETRY_TIME_MAX`.
-///
-/// If `releases_key` is true, the key is released first, so that the next holder does not have to
-/// wait for the lock-delay. That is safe only if the program has stopped using the lock.
-async fn destroy_with_retries(lock: Lock, session: String, releases_key: bool) {
+async fn destroy_with_retries(lock: Lock, session: String, key_cleanup: KeyCleanup) {
     let until = clock::now() + RETRY_TIME_MAX;
     let time_max = release_time_max(&lock);
     while clock::now() < until {
-        let released = if releases_key {
-            release_key(&lock, &session, time_max).await.map(|_| ())
-        } else {
-            Ok(())
+        let released = match key_cleanup {
+            KeyCleanup::Release => release_key(&lock, &session, time_max).await.map(|_| ()),
+            KeyCleanup::LeaveHeld => Ok(()),
         };
-        // Destroying a session that still holds the lock's key would trigger the lock-delay. So if
-        // releasing the key has failed with a transient error, do not destroy the session yet. Pass
-        // the error on to the `match` below, which sleeps and then lets the loop try again.
+        // A release that may succeed later is retried first, because destroying a session that
+        // still holds the key would trigger the lock-delay.
         let destroyed = match released {
             Err(error) if error.is_transient() => Err(error),
             _ => destroy(&lock, &session, time_max).await,
@@ -276,8 +285,7 @@ async fn watch_until_lost(lock: Lock, session: String) -> Result<(), Error> {
             .consistent()
             .timeout(REQUEST_TIME_MAX);
         if index > 0 {
-            // Make this a blocking query. The client adds `CHANGE_WAIT` to the `REQUEST_TIME_MAX`
-            // that was set above, so the request does not time out merely because it blocks.
+            // The client adds `CHANGE_WAIT` to the timeout, so blocking does not use it up.
             read = read.after(index).wait(CHANGE_WAIT);
         }
         match read.answer().await {
@@ -299,22 +307,3 @@ async fn watch_until_lost(lock: Lock, session: String) -> Result<(), Error> {
         }
     }
 }
-
-/// The timeout of one request for a lock, after which the request is retried. It is longer than an
-/// election takes.
-pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
-/// The pause between retries. It bounds how long it takes to notice that an agent is back.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How long to keep retrying a request to destroy a session. After this time, the servers have
-/// expired the session themselves, unless they are down too.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
-/// After this client has reported a lock as lost, it waits this long before it destroys the lock's
-/// session. That gives the program time to stop its work and drop its `LockGuard`.
-///
-/// This must be longer than one second, which is how long `tribune lock` gives its child process to
-/// stop after losing the lock. A competing `tribune lock` can take the end of our session as the
-/// sign that our child has stopped. If the session ended sooner, both children could run at once.
-const STOP_TIME: Duration = Duration::from_secs(2);
-/// The `wait` time of the blocking query with which a lock's holder watches the key. It is short,
-/// so that a dead connection is noticed soon.
-const CHANGE_WAIT: Duration = Duration::from_secs(5);

@@ -19,8 +19,11 @@ use tokio::task::JoinSet;
 use tribune_api::session::{Session, SessionCreate, SessionCreated};
 
 use self::lease::{Lease, RENEWALS};
-use crate::call::{Call, Read, Transport, Write, first, json, list, nothing};
+use crate::call::{Call, NO_NAME, Read, Transport, Write, first, json, list, nothing};
 use crate::error::Error;
+
+/// The timeout of one request to renew a session. It is longer than a leader election takes.
+const RENEWAL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The API for sessions. Get it from [`crate::Client::session`].
 #[derive(Debug)]
@@ -37,7 +40,7 @@ impl Sessions<'_> {
     /// # Ok(()) }
     /// ```
     pub fn create(&self, session: &SessionCreate) -> Write<String> {
-        let call = Call::new("PUT", "/v1/session/create", "").with_json(session);
+        let call = Call::new("PUT", "/v1/session/create", NO_NAME).with_json(session);
         Write::new(self.0, call, |reply| Ok(json::<SessionCreated>(reply)?.id))
     }
 
@@ -86,7 +89,7 @@ impl Sessions<'_> {
     /// # Ok(()) }
     /// ```
     pub fn list(&self) -> Read<Vec<Session>> {
-        Read::new(self.0, Call::new("GET", "/v1/session/list", ""), list)
+        Read::new(self.0, Call::new("GET", "/v1/session/list", NO_NAME), list)
     }
 
     /// The sessions of one node.
@@ -110,9 +113,8 @@ impl Sessions<'_> {
     /// # Ok(()) }
     /// ```
     pub fn keep_alive(&self, id: &str, ttl: Duration) -> KeepAlive {
-        // The session's lock-delay determines how long we may rely on the session after each
-        // renewal. We know only the session's id and TTL, so `of_unknown` assumes the default
-        // lock-delay until the first renewal reports the real one.
+        // The lease depends on the session's lock-delay, which is unknown here. The default is
+        // assumed until the first renewal reports the real one.
         let lease = Lease::of_unknown(clock::now(), ttl);
         KeepAlive::start(self.0.clone(), id.to_string(), lease)
     }
@@ -150,6 +152,7 @@ impl KeepAlive {
             lost,
             tasks,
         };
+        // The session is lost when its lease runs out, or when renewing it fails for good.
         session.lose_after(session.lease.clone().wait_for_end());
         let renewing = renew(
             session.transport.clone(),
@@ -160,9 +163,8 @@ impl KeepAlive {
         session
     }
 
-    /// Adds a way to detect that the session is lost. `watched` must be a future that completes
-    /// only when the session or its lock cannot be relied on anymore. It runs in a background task,
-    /// which marks the session as lost when the future completes.
+    /// Runs `watched` in a background task, and marks the session as lost when it completes. It
+    /// must complete only when the session or its lock cannot be relied on anymore.
     pub(crate) fn lose_after(&mut self, watched: impl Future<Output = ()> + Send + 'static) {
         let guard = LossGuard(self.lost.clone());
         let task = async move {
@@ -314,9 +316,8 @@ async fn renew(transport: Transport, id: String, lease: SharedLease) {
     let mut in_flight = FuturesUnordered::new();
     loop {
         let due_at = lease.lock().next_renewal();
-        // Limit the number of unanswered renewal requests, so that they do not pile up while the
-        // agent hangs. Sending more would not help. If `RENEWALS` requests in a row get no answer,
-        // so much time has passed that we are about to report the session as lost anyway.
+        // Unanswered renewals must not pile up while the agent hangs. After `RENEWALS` of them, the
+        // session is about to be reported as lost anyway.
         let may_send_another = in_flight.len() < RENEWALS as usize;
         // Send a renewal when it is due, or handle the response to an earlier one.
         tokio::select! {
@@ -342,8 +343,3 @@ async fn renew(transport: Transport, id: String, lease: SharedLease) {
 fn may_still_be_alive(error: &Error) -> bool {
     error.is_transient() || error.status().is_some_and(|status| status >= 500)
 }
-
-/// The timeout of one request to renew a session. It is longer than a leader election takes. A
-/// request that hangs for this long does not delay later renewals, because several requests can be
-/// in flight at once.
-const RENEWAL_TIME_MAX: Duration = Duration::from_secs(5);

@@ -84,52 +84,89 @@ pub fn verify(
     now: UnixTime,
 ) -> Result<(), Error> {
     let mut leaf = parse_for_role(leaf, role)?;
-    // Go and OpenSSL accept a leaf certificate that is marked as a CA, but webpki rejects it. So
-    // remove the extension with that mark from the copy that webpki sees. The signature is still
-    // verified against the original bytes.
+    // webpki rejects a leaf that is marked as a CA, so remove that mark from its copy.
     leaf.extensions
         .retain(|extension| extension.id != BASIC_CONSTRAINTS);
     let others = others.get(..INTERMEDIATES_MAX).unwrap_or(others);
 
     let mut copies = Copies::default();
     let leaf_copy = copies.add(&leaf)?;
+    let cas = UsableCas::select(&leaf, others, roots, role, &mut copies);
 
-    // CAs that fail this module's checks are not passed to webpki, which then reports only an
-    // unknown issuer. Remember why a CA was left out, to return that error instead. A CA that has
-    // issued none of the presented certificates is irrelevant, so its error is ignored.
-    let mut exclusion_reason = None;
-    let mut intermediates = Vec::new();
-    for other in others {
-        match copy_intermediate(other, &leaf, role, &mut copies) {
-            Ok(copy) => intermediates.push(copy),
-            Err(error) => {
-                if let Some(fields) = Fields::of(other)
-                    && is_issuer(fields.subject().content, &leaf, others)
-                {
-                    exclusion_reason = Some(error);
+    let parsed = ParsedCertificate::try_from(&leaf_copy)?;
+    verify_with_webpki(&parsed, &cas, &copies, now).map_err(|error| match error {
+        // To webpki, a CA that was left out is only an unknown issuer.
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+            cas.exclusion_reason.unwrap_or(error)
+        }
+        // To webpki, an RSA key that is too short is only a failed signature check.
+        _ if copies.has_weak_key.load(Ordering::Relaxed) => ChainError::WeakKey.into(),
+        _ => error,
+    })
+}
+
+/// The CAs that have passed this module's checks, in the form that webpki is given.
+struct UsableCas {
+    intermediates: Vec<CertificateDer<'static>>,
+    roots: RootCertStore,
+    /// Why a CA was left out. Only a CA that has issued one of the presented certificates counts.
+    exclusion_reason: Option<Error>,
+}
+
+impl UsableCas {
+    /// Checks the intermediates in `others` and the `roots` against `leaf`, and keeps those that
+    /// allow it. The copies of the intermediates are recorded in `copies`.
+    fn select<'a>(
+        leaf: &Fields<'_>,
+        others: &'a [CertificateDer<'_>],
+        roots: &RootCertStore,
+        role: Role,
+        copies: &mut Copies<'a>,
+    ) -> UsableCas {
+        let mut cas = UsableCas {
+            intermediates: Vec::new(),
+            roots: RootCertStore::empty(),
+            exclusion_reason: None,
+        };
+        for other in others {
+            match copy_intermediate(other, leaf, role, copies) {
+                Ok(copy) => cas.intermediates.push(copy),
+                Err(error) => {
+                    if let Some(fields) = Fields::of(other)
+                        && is_issuer(fields.subject().content, leaf, others)
+                    {
+                        cas.exclusion_reason = Some(error);
+                    }
                 }
             }
         }
-    }
-
-    let mut usable_roots = RootCertStore::empty();
-    for root in &roots.roots {
-        if !is_issuer(&root.subject, &leaf, others) {
-            continue;
+        for root in &roots.roots {
+            if !is_issuer(&root.subject, leaf, others) {
+                continue;
+            }
+            if let Some(root) = apply_root_constraints(root, leaf) {
+                cas.roots.roots.push(root);
+            } else if cas.exclusion_reason.is_none() {
+                cas.exclusion_reason = Some(ChainError::Constraints.into());
+            }
         }
-        if let Some(root) = apply_root_constraints(root, &leaf) {
-            usable_roots.roots.push(root);
-        } else if exclusion_reason.is_none() {
-            exclusion_reason = Some(ChainError::Constraints.into());
-        }
+        cas
     }
+}
 
+/// Has webpki verify the chain of copies, with each signature checked over the original bytes.
+fn verify_with_webpki(
+    leaf: &ParsedCertificate<'_>,
+    cas: &UsableCas,
+    copies: &Copies<'_>,
+    now: UnixTime,
+) -> Result<(), Error> {
     let supported = provider().signature_verification_algorithms.all;
     let wrappers: Vec<_> = supported
         .iter()
         .map(|algorithm| OriginalBytesVerifier {
             algorithm: *algorithm,
-            copies: &copies,
+            copies,
         })
         .collect();
     let mut algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
@@ -137,27 +174,13 @@ pub fn verify(
     for wrapper in &wrappers {
         algorithms.push(wrapper);
     }
-
-    let parsed = ParsedCertificate::try_from(&leaf_copy)?;
-    let verified = verify_server_cert_signed_by_trust_anchor(
-        &parsed,
-        &usable_roots,
-        &intermediates,
+    verify_server_cert_signed_by_trust_anchor(
+        leaf,
+        &cas.roots,
+        &cas.intermediates,
         now,
         &algorithms,
-    );
-    // webpki's error can hide the real cause in two cases, so replace it:
-    // - A CA certificate failed our own checks above, so we did not pass it to webpki. webpki then
-    //   only reports an unknown issuer.
-    // - An issuer's RSA key is too short. webpki only sees that a signature check has failed, but
-    //   our signature verifier has recorded the reason in `has_weak_key`.
-    verified.map_err(|error| match error {
-        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            exclusion_reason.unwrap_or(error)
-        }
-        _ if copies.has_weak_key.load(Ordering::Relaxed) => ChainError::WeakKey.into(),
-        _ => error,
-    })
+    )
 }
 
 /// Returns true if `name` is the issuer of `leaf` or of one of the intermediates in `others`.
@@ -169,13 +192,8 @@ fn is_issuer(name: &[u8], leaf: &Fields<'_>, others: &[CertificateDer<'_>]) -> b
             .any(|fields| fields.issuer().content == name)
 }
 
-/// Returns a copy of an intermediate CA's certificate that webpki will accept. The copy omits three
-/// things that webpki might reject:
-///
-/// - The extended key usages. This function checks that they allow `role`.
-/// - The name constraints that webpki does not support. This function checks that `leaf` meets
-///   them.
-/// - The certificate policies. They need no check, because we accept any policy.
+/// Checks that an intermediate CA's extended key usages allow `role`, and that its name constraints
+/// allow `leaf`. Returns the copy of its certificate for webpki.
 fn copy_intermediate<'a>(
     certificate: &'a [u8],
     leaf: &Fields<'_>,
@@ -189,10 +207,8 @@ fn copy_intermediate<'a>(
 
 /// Parses a certificate, and checks that its extended key usages allow `role`.
 ///
-/// The result is used to build a copy of the certificate for webpki, whose signature is still
-/// checked against the original bytes. The copy omits two extensions that webpki might wrongly
-/// reject: the usages, which this function has checked, and the certificate policies, of which we
-/// accept any.
+/// The result omits two extensions that webpki might wrongly reject: those usages, and the
+/// certificate policies, of which we accept any.
 fn parse_for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
     let mut fields = Fields::of(certificate)
         .ok_or(CertificateError::BadEncoding)?
@@ -219,9 +235,8 @@ fn parse_for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
     Ok(fields)
 }
 
-/// webpki supports only some kinds of name constraints. This checks `leaf` against the intermediate
-/// CA's constraints of the other kinds, and removes them from `ca`. Returns `None` if the leaf
-/// violates one.
+/// Checks `leaf` against those name constraints of an intermediate CA that webpki does not support,
+/// and removes them from `ca`. Returns `None` if the leaf violates one.
 fn apply_intermediate_constraints<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> Option<Fields<'a>> {
     for extension in ca
         .extensions
@@ -236,9 +251,8 @@ fn apply_intermediate_constraints<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> 
     Some(ca)
 }
 
-/// webpki supports only some kinds of name constraints. This checks `leaf` against the root CA's
-/// constraints of the other kinds, and returns the root without them. Returns `None` if the leaf
-/// violates one.
+/// Checks `leaf` against those name constraints of a root CA that webpki does not support, and
+/// returns the root without them. Returns `None` if the leaf violates one.
 fn apply_root_constraints(
     root: &TrustAnchor<'static>,
     leaf: &Fields<'_>,
@@ -254,18 +268,15 @@ fn apply_root_constraints(
 /// copy to its original, because the signature is valid only for the original.
 #[derive(Debug, Default)]
 struct Copies<'a> {
-    /// We give webpki copies of certificates from which we have removed the fields that it would
-    /// reject. Each pair holds the signed portion of one copy, and that of its original. The
-    /// original is needed to verify the issuer's signature.
+    /// Pairs of the signed portion of a certificate's copy, and the signed portion of its original.
     bodies: Vec<(Vec<u8>, &'a [u8])>,
     /// Set when a signature is checked against an RSA key that is too short, to explain the error.
     has_weak_key: AtomicBool,
 }
 
 impl<'a> Copies<'a> {
-    /// Encodes `fields`, a certificate from which we have removed the parts that webpki would
-    /// reject. The issuer's signature does not match the modified bytes, so this also remembers the
-    /// original bytes, against which the signature is verified later.
+    /// Encodes `fields` as a certificate for webpki, and remembers the original bytes, against
+    /// which the issuer's signature is verified later.
     fn add(&mut self, fields: &Fields<'a>) -> Result<CertificateDer<'static>, Error> {
         let body = fields.body().ok_or(CertificateError::BadEncoding)?;
         let copy = fields.certificate().ok_or(CertificateError::BadEncoding)?;
@@ -274,11 +285,8 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// A signature algorithm for webpki that verifies a certificate's original bytes.
-///
-/// This module removes the fields that webpki would reject from each certificate, and gives webpki
-/// the modified copy. The issuer's signature does not match that copy, so this wrapper looks up the
-/// original and verifies that instead.
+/// A signature algorithm for webpki that verifies a certificate's original bytes, because the
+/// issuer's signature does not match the modified copy that webpki sees.
 #[derive(Debug)]
 struct OriginalBytesVerifier<'a> {
     algorithm: &'a dyn SignatureVerificationAlgorithm,

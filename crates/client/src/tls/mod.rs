@@ -1,5 +1,9 @@
 //! Client-side TLS: the root certificates that a client trusts, and the certificate that it
 //! presents. The agent's health checks and the commands use this module too.
+//!
+//! `TlsFiles` names the files, and `Credentials::load` reads them. `Credentials::client_config`
+//! builds the rustls configuration, with which `shake` performs the handshake. An *identity* is a
+//! certificate chain with its private key.
 
 mod any_server;
 #[cfg(any(test, not(feature = "ring")))]
@@ -32,6 +36,10 @@ pub use self::any_server::AnyServer;
 pub use self::fields::{readable, reissue};
 pub use self::provider::provider;
 use crate::error::{Cause, ErrorKind, is_tls};
+
+/// Limits the size of a certificate or key file. Even the bundle of all public roots takes only a
+/// quarter of a MiB.
+const PEM_BYTES_MAX: u64 = 16 << 20;
 
 /// The files that configure TLS. By default, the client trusts the system's root certificates and
 /// presents no certificate of its own.
@@ -191,10 +199,9 @@ impl Credentials {
         Option<TlsError>,
     ) {
         let provider = builder.crypto_provider().clone();
-        // If the user has configured root certificates, use our own verifier. Unlike webpki, it
-        // accepts a self-signed server certificate that is itself one of those roots, and tolerates
-        // the quirks of private CAs. If the configured set is empty, we fall through and trust no
-        // server.
+        // Configured roots get our own verifier. Unlike webpki, it accepts a self-signed server
+        // certificate that is itself a root, and tolerates the quirks of private CAs. An empty set
+        // of roots has no such verifier, so the code below trusts no server.
         if let Some(configured_roots) = &self.roots
             && let Some(verifier) = named_server::verifier(configured_roots, provider)
         {
@@ -346,6 +353,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(failed)?;
+    // One byte beyond the limit shows that the file is too long.
     let length = file
         .take(PEM_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
@@ -373,10 +381,6 @@ fn clean_pem(text: &str) -> String {
     }
     cleaned
 }
-
-/// Limits the size of a certificate or key file. Even the bundle of all public roots takes only a
-/// quarter of a MiB.
-const PEM_BYTES_MAX: u64 = 16 << 20;
 
 /// Describes a PEM error without using the parser's message. That message may quote a line of the
 /// file, and the line could be a whole private key.

@@ -28,7 +28,7 @@ use crate::state::State;
 use crate::timers::timer_queue::Timer;
 use crate::{catalog_tokens, size_limits};
 
-/// A row of the catalog to write or to remove.
+/// A row of the catalog to write or to remove: the node, one of its services, or one of its checks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Item {
     /// The node's own row.
@@ -53,16 +53,15 @@ pub(crate) type QueuePosition = u64;
 /// The changes that are not in the catalog yet.
 #[derive(Debug, Default)]
 pub(crate) struct AntiEntropy {
-    /// The services, checks or node that must be written to the catalog, in the order in which they
-    /// will be written. That is normally the order in which they changed locally.
+    /// The items to write to the catalog, in the order in which they will be written. That is
+    /// normally the order in which they changed locally.
     queue: SortedMap<QueuePosition, Item>,
     /// The inverse of `queue`: the position of each queued item.
     positions: SortedMap<Item, QueuePosition>,
     /// The position in `queue` of the most recently queued item. Once that item has been written to
     /// the catalog, all earlier ones have been too.
     pub last_position: QueuePosition,
-    /// The services, checks or node that are being written to the catalog at the moment, each with
-    /// the position that it had in `queue`.
+    /// The items of the catalog write that is under way, each with its former position in `queue`.
     under_way: Vec<(QueuePosition, Item)>,
     /// The read of the catalog that is under way.
     reading: Option<Reading>,
@@ -74,9 +73,8 @@ pub(crate) struct AntiEntropy {
     is_full_sync_postponed: bool,
     /// The number of failed reads and writes since the last successful write.
     failures: u32,
-    /// Incremented whenever the node, a service or a check is queued for a write to the catalog.
-    /// Comparing the value before and after an API request shows whether the request has queued
-    /// anything.
+    /// Counts the calls of `touch`. Comparing the value before and after an API request shows
+    /// whether the request has queued anything for the catalog.
     pub touches: u64,
     /// The maximum number of items in the next write. A failure halves it, so that one item that
     /// the cluster refuses cannot block the others forever.
@@ -95,24 +93,29 @@ pub(crate) struct AntiEntropy {
     /// When this agent first found that another agent uses its node name. Reset as soon as a read
     /// of the catalog finds no such conflict.
     name_taken_since: Option<Duration>,
-    /// The services, checks or node whose write to the catalog has failed. A failed write may still
-    /// be applied later, so they are written again even if the catalog looks correct.
+    /// The items whose write to the catalog has failed. A failed write may still be applied later,
+    /// so they are written again even if the catalog looks correct.
     uncertain: SortedSet<Item>,
 }
 
 /// A read of the catalog that is under way.
 #[derive(Debug)]
 struct Reading {
-    /// The services, checks or node that have changed locally since this read of the catalog began.
-    /// The result of the read may be older than these changes.
+    /// The items that have changed locally since this read of the catalog began. The result of the
+    /// read may be older than these changes.
     changed_meanwhile: SortedSet<Item>,
-    /// True if this read of the catalog is for a full sync, which compares all of the agent's
-    /// registrations with the catalog. False if the read only precedes a write, so that the agent
-    /// can skip queued changes that the catalog already has.
-    is_full: bool,
-    /// The deadline for this read of the catalog. If the read is still unanswered when a full sync
-    /// becomes due after this time, the agent abandons it and starts a new read.
+    purpose: ReadPurpose,
+    /// The time after which a full sync may abandon this read of the catalog and start a new one.
     until: Duration,
+}
+
+/// Why the agent reads its rows from the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReadPurpose {
+    /// To compare all of the agent's registrations with the catalog.
+    FullSync,
+    /// To skip the queued changes that the catalog already has.
+    BeforeWrite,
 }
 
 /// The maximum number of services and checks, including the node itself, that are written in one
@@ -154,6 +157,15 @@ impl AntiEntropy {
             self.queue.remove(&old_position);
         }
         self.queue.insert(position, item);
+    }
+
+    /// Makes `items` the content of the queue. Those that are already queued keep their positions.
+    fn queue_exactly(&mut self, items: SortedSet<Item>) {
+        self.queue.retain(|_, item| items.contains(item));
+        self.positions.retain(|item, _| items.contains(item));
+        for item in items {
+            self.touch(item);
+        }
     }
 
     /// True if the item is in the queue.
@@ -201,10 +213,8 @@ pub(crate) fn on_full_sync(state: &mut State) {
     let is_busy = state.sync.is_busy();
     state.sync.is_full_sync_postponed = is_busy;
     if is_busy {
-        // A full sync begins by reading the catalog, and must not overlap with the read or write
-        // that is under way. So postpone it. `flush` starts it once all queued changes have been
-        // written. Set a timer as well, in case new changes keep arriving and the queue never
-        // empties.
+        // `flush` starts the postponed full sync once the queue is empty. Set a timer as well, in
+        // case new changes keep arriving and the queue never empties.
         state
             .schedule
             .timers
@@ -212,18 +222,17 @@ pub(crate) fn on_full_sync(state: &mut State) {
         return;
     }
     state.sync.is_held = false;
-    let is_full = true;
-    read_catalog(state, is_full);
+    read_catalog(state, ReadPurpose::FullSync);
     let interval = state.settings.sync_interval;
     let wait = interval + state.schedule.random(interval);
     state.schedule.timers.set(Timer::FullSync, state.now + wait);
 }
 
-fn read_catalog(state: &mut State, is_full: bool) {
+fn read_catalog(state: &mut State, purpose: ReadPurpose) {
     let until = state.now + READ_TIME_MAX;
     state.sync.reading = Some(Reading {
         changed_meanwhile: SortedSet::new(),
-        is_full,
+        purpose,
         until,
     });
     state.sync.reads_first = false;
@@ -249,16 +258,14 @@ pub(crate) fn flush(state: &mut State) {
     }
     let awaits_catalog = matches!(state.inheritance, Inheritance::AwaitsCatalog(_));
     if awaits_catalog || sync.reads_first || sync.name_holder.is_some() {
-        let is_full = false;
-        read_catalog(state, is_full);
+        read_catalog(state, ReadPurpose::BeforeWrite);
         return;
     }
     begin_write(state);
 }
 
-/// Starts one write to the catalog. The queue lists what has changed locally: services, checks, or
-/// the node itself. This function takes a batch of items from the front of the queue, and keeps
-/// them in `under_way` until the result of the write arrives.
+/// Starts one write to the catalog, with a batch of items from the front of the queue. They stay in
+/// `under_way` until the result arrives.
 fn begin_write(state: &mut State) {
     // A write to the catalog carries a single ACL token. So take services and checks from the front
     // of the queue only as long as they use the same token as the first one.
@@ -343,9 +350,7 @@ fn on_written(state: &mut State, written: &[(QueuePosition, Item)]) {
     sync.failures = 0;
     sync.items_max = (sync.items_max * 2).min(ITEMS_PER_ENTRY_MAX);
     sync.node_is_synced |= writes_node(&state.tokens, written);
-    // For each service or check that was removed locally, we keep an ACL token with which to
-    // deregister it from the catalog. Drop the tokens whose deregistration has left the queue of
-    // pending writes.
+    // Forget the ACL tokens that were saved for deregistrations that are no longer queued.
     state
         .tokens
         .of_removed
@@ -383,9 +388,8 @@ fn on_failed(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
 fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
     let sync = &mut state.sync;
     if let [(_, item)] = sent.as_slice() {
-        // When a service or check is removed from the agent, `of_removed` saves an ACL token with
-        // which to deregister it from the catalog. If ACLs have just denied that deregistration,
-        // forget the saved token, so that the next attempt falls back to the agent's default token.
+        // If the denied write was a deregistration, forget the ACL token that was saved for it, so
+        // that the next attempt falls back to the agent's default token.
         state.tokens.of_removed.remove(item);
         // The agent retries denied writes every few seconds. If this was one of those retries, the
         // denial has already been logged and recorded, so do not do that again.
@@ -399,10 +403,7 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
         return catalog_tokens::note_denied(state, item);
     }
 
-    // ACLs have denied a write that contained several services or checks, and we do not know which
-    // of those caused the denial. Put all of them back into the queue of pending changes, at their
-    // old positions. Limit the next write to half as many items, so that repeated halving finds the
-    // one that is denied.
+    // It is unknown which item was denied, so all of them return to their old queue positions.
     sync.items_max = sent.len() / 2;
     for (position, item) in sent {
         sync.queue_at(position, item);
@@ -412,10 +413,8 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
 /// Returns true if the catalog write for `items` should also update this agent's node. A write that
 /// uses a service's token leaves the node alone, because such a token usually lacks `node:write`.
 fn writes_node(tokens: &catalog_tokens::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
-    // If the write uses the same ACL token as the node, it can update the node along with the
-    // services and checks in `items`. But once ACLs have denied a write (`retries` is above 0),
-    // that token may lack `node:write`, and including the node could get the whole write denied. So
-    // in that case, include the node only if `items` asks for it.
+    // Once ACLs have denied a write (`retries` is above 0), even the node's token may lack
+    // `node:write`, and including the node unasked could get the whole write denied.
     let uses_node_token = tokens.of_write == tokens.of_node() && tokens.retries == 0;
     uses_node_token || items.iter().any(|(_, item)| *item == Item::Node)
 }
@@ -447,7 +446,7 @@ fn compare_after_failure(state: &mut State) {
 pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     let Some(Reading {
         changed_meanwhile,
-        is_full,
+        purpose,
         ..
     }) = state.sync.reading.take()
     else {
@@ -463,6 +462,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     }
     state.sync.name_taken_since = None;
 
+    let is_full = purpose == ReadPurpose::FullSync;
     let node = snapshot.node.as_ref();
     let mut differs = SortedSet::new();
     state.sync.node_is_synced = node.is_some_and(|node| node_is_synced(&state.settings.node, node));
@@ -475,22 +475,13 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         catalog_tokens::retry_denied(state, &mut differs);
     }
 
-    // We have just read the catalog, so queue writes only for the services and checks that differ
-    // from it. Two more groups must be written even if the catalog looks correct:
-    //
-    // - Those with an earlier failed write (`uncertain`). The servers may still apply that write,
-    //   and so put an outdated value into the catalog.
-    // - Those that changed locally while we were reading the catalog (`changed_meanwhile`). The
-    //   data that we read may be older than those changes.
+    // A read that only precedes a write adds no differences beyond the queued items. Items that are
+    // uncertain or have changed during the read are written even if the catalog looks correct.
     let sync = &mut state.sync;
     differs.retain(|item| is_full || sync.is_queued(item));
     differs.extend(sync.uncertain.iter().cloned());
     differs.extend(changed_meanwhile);
-    sync.queue.retain(|_, item| differs.contains(item));
-    sync.positions.retain(|item, _| differs.contains(item));
-    for item in differs {
-        sync.touch(item);
-    }
+    sync.queue_exactly(differs);
     if node.is_none() {
         queue_node_first(state);
     }
@@ -519,10 +510,6 @@ fn queue_node_first(state: &mut State) {
     if !has_own_token {
         return;
     }
-    // The next queued service or check has its own ACL token, which may not be allowed to create
-    // the node in the catalog. So put the node at the front of the queue. It is then created first,
-    // with the agent's token.
-    //
     // Ordinary queue positions start at 1. If the front is at position 0, an earlier call has
     // already put the node there.
     let Some(position) = first_position.checked_sub(1) else {
@@ -623,10 +610,9 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
         if check.is_synced(in_catalog, is_output_deferred) {
             continue;
         }
-        // If the check has not run since the agent started, it has no real output yet, while the
-        // catalog may still show its output from before the restart. Writing now would only erase
-        // that text. So if nothing but the output differs, schedule a delayed write, as for any
-        // change of output.
+        // A check that has not run since the agent started has no real output, and writing now
+        // would only erase its earlier output in the catalog. So if nothing else differs, delay the
+        // write, as for any change of output.
         let has_run = check.history.results != 0;
         let ignores_output = true;
         if !has_run && check.is_synced(in_catalog, ignores_output) {
@@ -691,16 +677,8 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         }
     }
 
-    // Each `Register` command in this write carries a copy of the node. `skip_node_update` is true
-    // if the node needs no update, and the servers then use the copy only to create a missing node.
-    // The first command with a service takes care of that. So drop the node's metadata and tagged
-    // addresses from the later ones, to make the write smaller.
-    let with_service = registers
-        .values_mut()
-        .filter(|registration| skip_node_update && registration.service.is_some());
-    for registration in with_service.skip(1) {
-        registration.node.meta = None;
-        registration.node.tagged_addresses = None;
+    if skip_node_update {
+        trim_repeated_nodes(&mut registers);
     }
 
     // Deregistrations come first, because a check's id may have passed from a removed service to a
@@ -710,4 +688,17 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         .into_values()
         .map(|registration| CatalogCommand::Register(Box::new(registration)));
     deregisters.chain(registers).collect()
+}
+
+/// Shrinks a write that does not update the node, by dropping the node's metadata and tagged
+/// addresses from each service's registration but the first. The servers use those copies only to
+/// create a missing node, and the first one takes care of that.
+fn trim_repeated_nodes(registers: &mut SortedMap<ServiceId, Register>) {
+    let with_service = registers
+        .values_mut()
+        .filter(|registration| registration.service.is_some());
+    for registration in with_service.skip(1) {
+        registration.node.meta = None;
+        registration.node.tagged_addresses = None;
+    }
 }

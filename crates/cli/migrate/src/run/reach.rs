@@ -2,8 +2,10 @@
 //!
 //! The new servers cannot be announced yet, because Consul's leader would add them to Raft. So an
 //! agent is asked to join each of their ports. On the server port that always fails, but the error
-//! shows whether the connection was made.
-//! Source of the errors: answers of Consul 1.8.7.
+//! shows whether the connection was made. Source of the errors: answers of Consul 1.8.7.
+//!
+//! `PortTests::through_apis` asks the agents. `add_own_machine` then connects in place of the
+//! agents on this machine, and `findings` turns both results into messages for the operator.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -32,6 +34,14 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(15);
 const TOKEN_SPREAD_TIME: Duration = Duration::from_millis(250);
 const TOKEN_ATTEMPTS_MAX: u32 = 3;
 
+/// In an agent's error about a join, the cause follows these words.
+const JOIN_FAILED: &str = "Failed to join";
+/// The cause of a failed join contains this if Consul could not open the connection.
+const NOT_CONNECTED: &str = "dial tcp";
+/// If Consul's error for a failed join contains one of these strings, the TCP connection was opened
+/// and broke only afterwards.
+const CONNECTION_ENDED: [&str; 3] = ["read tcp", "write tcp", "EOF"];
+
 /// The server and gossip ports of the new servers, each with the name of its server.
 pub(super) type Ports = SortedMap<SocketAddr, String>;
 
@@ -39,26 +49,19 @@ pub(super) type Ports = SortedMap<SocketAddr, String>;
 /// servers, by agent name.
 #[derive(Debug, Default)]
 pub(super) struct PortTests {
-    /// The results from the agents that we asked, through their HTTP API, to connect to Tribune's
-    /// ports.
+    /// The results of the agents that were asked through their HTTP API.
     by_agents: SortedMap<String, Result<PortTest, TestError>>,
-    /// Some of Consul's agents may run on the same machine as this command. For those, the command
-    /// tries Tribune's ports itself, with the agent's IP address as the source address of its
-    /// connections. This maps the name of each such agent to the ports that could not be reached.
+    /// For each agent on this machine, the ports that this command could not reach when it
+    /// connected from that agent's IP address.
     by_this_command: HashMap<String, Vec<SocketAddr>>,
 }
 
-/// Whether one Consul agent can connect to the ports of Tribune's servers. Each port is tested by
-/// sending the agent a join request for that address.
+/// The result of one agent's attempts to connect to the ports of Tribune's servers.
 #[derive(Debug, Default)]
 struct PortTest {
     blocked: Vec<SocketAddr>,
-    /// The agent's bind address, from which it will send its RPCs to Tribune's servers. A firewall
-    /// may filter by source address, so a test of the servers' ports is conclusive only if it
-    /// connects from this address too.
-    ///
-    /// `None` if the agent binds to all addresses. The operating system then chooses the source
-    /// address for all of the agent's connections.
+    /// The agent's bind address, from which it will send its RPCs. `None` if the agent binds to all
+    /// addresses, so that the operating system chooses the source address.
     bind_ip: Option<IpAddr>,
     /// True if the agent made a test connection from an address other than its bind address. Its
     /// RPCs will come from the bind address, so a firewall may treat them differently.
@@ -137,13 +140,8 @@ impl PortTests {
         self.by_this_command.extend(results);
     }
 
-    /// If `agent` runs on the same machine as this command, the command can test Tribune's ports by
-    /// connecting from the address that the agent will use for its RPCs. This returns that address,
-    /// which is the agent's bind address.
-    ///
-    /// We have read the bind address from the agent's HTTP API if we could use that API. Otherwise
-    /// we assume that it equals the agent's gossip address. Returns `None` if the API has reported
-    /// that the agent binds to all addresses.
+    /// Returns the address from which `agent` will send its RPCs, or `None` if it binds to all
+    /// addresses. If the agent's HTTP API could not be asked, its gossip address is assumed.
     fn bind_ip_of(&self, agent: &Member) -> Option<IpAddr> {
         match self.test_of(&agent.name) {
             Some(test) => test.bind_ip,
@@ -151,13 +149,16 @@ impl PortTests {
         }
     }
 
-    /// Returns the problems to show to the operator, such as ports of Tribune's servers that
-    /// Consul's agents cannot connect to.
+    /// Returns the blocked ports and the inconclusive tests, as messages for the operator.
     ///
-    /// If `needs_one` is true, it is also a problem if not a single agent could be asked to try
-    /// those ports. The caller sets it if the operator has given an agent's HTTP address with
-    /// `-agent-addr`, and so expects that agent to be asked.
-    pub fn findings(&self, agents: &[Member], ports: &Ports, needs_one: bool) -> Vec<Finding> {
+    /// With `is_agent_required`, it is also a problem if no agent could try the ports. The caller
+    /// sets that if the operator has named an agent with `-agent-addr`.
+    pub fn findings(
+        &self,
+        agents: &[Member],
+        ports: &Ports,
+        is_agent_required: bool,
+    ) -> Vec<Finding> {
         let names = || agents.iter().map(|agent| agent.name.as_str());
         let mut findings = Vec::new();
         for (address, server) in ports {
@@ -171,20 +172,23 @@ impl PortTests {
         }
         let cause = self.first_failure();
         let has_any_agent_tried = self.by_agents.values().any(Result::is_ok);
-        if needs_one && !agents.is_empty() && !has_any_agent_tried {
+        if is_agent_required && !agents.is_empty() && !has_any_agent_tried {
             findings.push(Finding::change(format!(
                 "No client agent could try the ports of the new servers{cause}. Check -agent-addr."
             )));
         }
-        // Consul's agents were asked to open test connections to Tribune's ports. Warn about each
-        // agent whose test proves too little. Either the agent has made no connection, or it has
-        // connected from an address other than its `bind_addr`. Its RPCs will come from
-        // `bind_addr`, which a firewall may treat differently.
-        //
-        // No warning is needed for an agent on this machine if this command has itself tested the
-        // ports from that agent's address.
+        findings.extend(self.inconclusive_findings(agents, &cause));
+        findings
+    }
+
+    /// Warns about the agents that have made no test connection, or have made it from an address
+    /// other than their bind address. An agent needs no warning if this command has tested the
+    /// ports from its address. `cause` is the suffix from `first_failure`.
+    fn inconclusive_findings(&self, agents: &[Member], cause: &str) -> Vec<Finding> {
+        let names = || agents.iter().map(|agent| agent.name.as_str());
         let not_tested_from_here =
             || names().filter(|name| !self.by_this_command.contains_key(*name));
+        let mut findings = Vec::new();
         let untried = listed(not_tested_from_here().filter(|name| self.test_of(name).is_none()));
         if !untried.is_empty() {
             findings.push(Finding::unchecked(format!(
@@ -237,7 +241,7 @@ async fn try_agent(
     acl_leader: Option<&Client>,
 ) -> Result<PortTest, TestError> {
     let api = match acl_leader {
-        Some(leader) => with_own_token(name, api, leader).await?,
+        Some(leader) => with_temporary_token(name, api, leader).await?,
         None => api.clone(),
     };
     let info: AgentInfo = consul::get(&api, "/v1/agent/self").await?;
@@ -269,7 +273,7 @@ async fn try_agent(
 /// Returns an HTTP client for the Consul agent `name`, with a temporary ACL token that grants
 /// permissions only on that agent. We do not send the operator's management token, because whoever
 /// controls the agent's machine could steal it.
-async fn with_own_token(name: &str, api: &Client, leader: &Client) -> Result<Client, Error> {
+async fn with_temporary_token(name: &str, api: &Client, leader: &Client) -> Result<Client, Error> {
     let policy = TemporaryPolicy::create(leader, name).await?;
     let mut attempt = 1;
     loop {
@@ -296,14 +300,6 @@ async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
         Err(error) => result_in(&error).ok_or(error),
     }
 }
-
-/// In an agent's error about a join, the cause follows these words.
-const JOIN_FAILED: &str = "Failed to join";
-/// The cause of a failed join contains this if Consul could not open the connection.
-const NOT_CONNECTED: &str = "dial tcp";
-/// If Consul's error for a failed join contains one of these strings, the TCP connection was opened
-/// and broke only afterwards.
-const CONNECTION_ENDED: [&str; 3] = ["read tcp", "write tcp", "EOF"];
 
 /// Interprets the error of a join. Returns `None` if it does not say whether the agent connected.
 fn result_in(error: &Error) -> Option<JoinResult> {
@@ -347,11 +343,11 @@ mod tests {
     }
 
     /// Judges the tests in a fleet with the agents `a` and `b`.
-    fn severities(tests: &PortTests, needs_one: bool) -> Vec<Severity> {
+    fn severities(tests: &PortTests, is_agent_required: bool) -> Vec<Severity> {
         let agents: Vec<Member> =
             decode::answer(&json!([{ "Name": "a" }, { "Name": "b" }])).unwrap();
         let names = SortedMap::from_iter([(port(), "t1".to_owned())]);
-        let found = tests.findings(&agents, &names, needs_one);
+        let found = tests.findings(&agents, &names, is_agent_required);
         found.iter().map(|finding| finding.severity).collect()
     }
 

@@ -1,8 +1,9 @@
 //! Tests, before a migration, that Consul's agents and the new servers will accept each other's
 //! certificates on the server port.
 //!
-//! This machine need not have the CA. The agents accept the certificate of Consul's leader, so
-//! each new server is compared with that one. The handshakes verify nothing and send no data.
+//! This machine need not have the CA. The agents accept the certificate of Consul's leader (`old`),
+//! so the certificate of each Tribune server (`new`) is compared with that one. The handshakes that
+//! fetch the certificates verify nothing and send no data.
 
 use std::fmt::Display;
 use std::io;
@@ -117,9 +118,8 @@ pub(super) async fn check(
     join_some(checks).await
 }
 
-/// Checks that agents will be able to use TLS with the Tribune server `name`. Its certificate `new`
-/// must be a valid replacement for `old`, the certificate of Consul's leader. The server must also
-/// trust the CA that issued `old`.
+/// Returns a finding if agents could not use TLS with the Tribune server `name`, or if the CAs that
+/// this server trusts are unknown.
 async fn check_server(
     name: &str,
     old: &ServerCertificate,
@@ -127,8 +127,7 @@ async fn check_server(
     api: Option<&Client>,
 ) -> Option<Finding> {
     let trusted = trusted_cas(api).await;
-    // If we could not read which CAs the Tribune server trusts, pass an empty list. `compare` then
-    // skips the trust check, but still checks the server's own certificate.
+    // The server's own certificate is checked even if its trusted CAs could not be listed.
     if let Err(mismatch) = compare(old, new, trusted.as_deref().unwrap_or(&[])) {
         return Some(unusable(name, &mismatch));
     }
@@ -166,12 +165,9 @@ async fn trusted_cas(api: Option<&Client>) -> Result<Vec<String>, TrustError> {
     Ok(cas.map(|certificate| certificate.subject).collect())
 }
 
-/// Checks that Consul's agents, which accept the Consul server's certificate `old`, would also
-/// accept the Tribune server's certificate `new`.
-///
-/// Also checks that the issuer of `old` is among `trusted_cas`, the CAs that the Tribune server
-/// trusts. If the caller could not read that list, it passes an empty one, and this second check is
-/// skipped.
+/// Checks that agents that accept the certificate `old` would also accept `new`, and that the
+/// issuer of `old` is among the new server's `trusted_cas`. An empty list means that those CAs are
+/// unknown, and skips the second check.
 fn compare(
     old: &ServerCertificate,
     new: &ServerCertificate,
@@ -195,7 +191,8 @@ fn compare(
         .issuers
         .iter()
         .any(|issuer| trusted_cas.contains(&issuer.name));
-    if !trusted_cas.is_empty() && !trusts_old_ca {
+    let is_trust_known = !trusted_cas.is_empty();
+    if is_trust_known && !trusts_old_ca {
         return Err(Mismatch::DistrustsCa);
     }
     Ok(())

@@ -76,26 +76,39 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
             secret => DefaultToken::Known(Token::new(secret)),
         };
     }
-    // Asking the server which token it applies to our tokenless requests has failed. One possible
-    // cause is that the server's default token does not exist in the cluster. To test for that
-    // cause, make a read that needs no permissions, so that only a nonexistent token gets a 403.
+    // The lookup may have failed because the server's default token does not exist in the cluster.
+    // This read needs no permissions, so only such a token gets a 403.
     match anonymous
         .get("/v1/catalog/node/-?stale")
         .timeout(consul::ANSWER_TIME_MAX)
         .await
     {
         Ok(_) => DefaultToken::None,
-        // This read needs no permissions, so a 403 means that the token itself is unknown. We sent
-        // no token, so the unknown one must be the server's `acl.tokens.default`.
         Err(error) if error.status() == Some(403) => DefaultToken::Unresolved,
-        // There is no telling whether the server has a default token.
         Err(_) => DefaultToken::Unknown,
     }
+}
+
+/// A setting that differs, with its value on the old and on the new servers.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Difference<'a> {
+    /// The configuration keys that control the setting. Messages use the first as its name.
+    keys: &'static [&'static str],
+    old: &'a str,
+    new: &'a str,
+}
+
+/// The names of the old and the new servers that disagree on one security setting.
+#[derive(Default)]
+struct Sides<'a> {
+    old: BTreeSet<&'a str>,
+    new: BTreeSet<&'a str>,
 }
 
 /// Reports each security setting that differs between an old and a new server. Both directions
 /// count: a weaker setting lets intruders in, and a stricter one locks users out.
 pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) -> Vec<Finding> {
+    // Servers that differ in the same way share one finding.
     let mut differences = SortedMap::<Difference<'_>, Sides<'_>>::new();
     for (old_name, old_settings) in readable(old) {
         for (new_name, new_settings) in readable(new) {
@@ -132,24 +145,6 @@ fn describe_difference(difference: Difference<'_>, sides: Sides<'_>) -> Finding 
     Finding::change(text)
 }
 
-/// A setting that differs, with its value on the old and on the new servers.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Difference<'a> {
-    /// The configuration keys that control the security setting on which Consul's and Tribune's
-    /// servers differ. Messages use the first key as the setting's name.
-    keys: &'static [&'static str],
-    old: &'a str,
-    new: &'a str,
-}
-
-/// The names of the Consul servers (`old`) and the Tribune servers (`new`) that disagree on one
-/// security setting.
-#[derive(Default)]
-struct Sides<'a> {
-    old: BTreeSet<&'a str>,
-    new: BTreeSet<&'a str>,
-}
-
 fn readable(servers: &ServerSettings) -> impl Iterator<Item = (&str, &SecuritySettings)> {
     servers
         .iter()
@@ -158,9 +153,8 @@ fn readable(servers: &ServerSettings) -> impl Iterator<Item = (&str, &SecuritySe
 
 fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> Vec<Difference<'a>> {
     let mut differences = Vec::new();
-    // Skip a setting if it has no effect on the Consul server (`old`), because the feature that it
-    // belongs to is turned off there. For example, `acl.down_policy` does not matter without ACLs.
-    // A different value on the Tribune server cannot take away any protection then.
+    // A setting whose feature is off on the old server is skipped, such as `acl.down_policy`
+    // without ACLs. A different value on the new server cannot take away any protection then.
     for setting in table::all().filter(|setting| !old.without_effect.contains(setting.key())) {
         if let Some(old_value) = old.values.get(setting.key())
             && let Some(new_value) = new.values.get(setting.key())
@@ -205,10 +199,10 @@ fn token_difference(old: &DefaultToken, new: &DefaultToken) -> Option<Difference
 /// Servers for which the same settings are missing are reported together.
 fn unreadable_findings(servers: &ServerSettings) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut names_by_keys = SortedMap::<Vec<&str>, Vec<&str>>::new();
+    let mut servers_by_unreadable_keys = SortedMap::<Vec<&str>, Vec<&str>>::new();
     for (name, settings) in servers {
         match settings {
-            Ok(settings) => names_by_keys
+            Ok(settings) => servers_by_unreadable_keys
                 .entry(settings.unreadable_keys())
                 .or_default()
                 .push(name),
@@ -218,7 +212,7 @@ fn unreadable_findings(servers: &ServerSettings) -> Vec<Finding> {
             ))),
         }
     }
-    for (keys, names) in names_by_keys
+    for (keys, names) in servers_by_unreadable_keys
         .into_iter()
         .filter(|(keys, _)| !keys.is_empty())
     {

@@ -59,8 +59,8 @@ impl SecuritySettings {
         let version = ConsulVersion::of(&agent.config.version);
         let mut config = Json::Object(agent.debug_config);
         if let Some(key) = config.pointer_mut(GOSSIP_KEY) {
-            // We need to know whether gossip is encrypted. The agent's configuration shows the
-            // gossip key as `hidden` even if there is none, so look at its statistics instead.
+            // The agent shows the gossip key as `hidden` even if there is none, so only its
+            // statistics say whether gossip is encrypted.
             *key = agent.stats.is_gossip_encrypted().into();
         }
         let mut settings = SecuritySettings::default();
@@ -80,9 +80,7 @@ impl SecuritySettings {
                     .values
                     .insert(setting.key(), describe(setting.form, &reported));
             } else if version.is_some_and(|version| version < setting.since) {
-                // The Consul server has reported no value for this security setting, because its
-                // version is too old to have the setting. Such a version behaves as if the setting
-                // had its default value.
+                // This Consul version is too old to have the setting, and behaves like its default.
                 settings.values.insert(
                     setting.key(),
                     describe_in_files(setting, &default_settings()),
@@ -162,12 +160,10 @@ fn value_in_files(files: &Settings, key: &str) -> Json {
     display::setting(files, key).unwrap_or_default()
 }
 
-/// Formats the value of one security setting as text for the operator. Equivalent spellings of a
-/// value get the same text. `form` is the setting's type, such as a switch or a list.
+/// Formats the value of a security setting as text, which is the same for equivalent spellings.
 ///
-/// A setting can be found under several alternative keys, so `values` may have several entries. A
-/// setting that is simply on or off counts as on if any entry is set. For other settings, the first
-/// entry is used.
+/// `values` has an entry for each place where the setting was found. A `Switch` or `Presence` is on
+/// if any entry is set. The other forms use the first entry.
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();
@@ -190,8 +186,7 @@ fn describe(form: Form, values: &[Json]) -> String {
         Form::List => describe_list(items.map(str::to_owned).collect()),
         Form::Networks => describe_list(items.map(network).collect()),
         Form::TlsVersion if ["TLSv1_3", "tls13"].contains(&text) => "TLSv1_3".to_owned(),
-        // Treat a minimum of TLS 1.0, 1.1 or 1.2 as the same value. Tribune does not support
-        // versions below 1.2, so it could never match a lower minimum exactly.
+        // Minimums up to TLS 1.2 count as equal, because Tribune supports no version below 1.2.
         Form::TlsVersion => "below TLSv1_3".to_owned(),
         // A running server may report the mode as a number, while a file gives its name.
         Form::RateMode => match first.as_u64() {
