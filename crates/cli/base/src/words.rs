@@ -1,9 +1,12 @@
-//! Parses a command's arguments, and decides what happens to unexpected positional arguments,
-//! which this crate calls words.
+//! Parses a command's arguments, and decides what happens to unexpected positional arguments, which
+//! this crate calls words.
 //!
 //! Invariant: no word is dropped silently. A command accepts as many words as its usage line shows,
 //! and refuses any more, unless its [`WordRule`] allows a warning instead. The program omits these
 //! warnings only when it is invoked as `consul`.
+//!
+//! Existing scripts pass words to some commands that take none. To keep those scripts working, such
+//! a command ignores harmless words with a warning.
 
 use tribune_api::flags::parse_bool;
 
@@ -33,35 +36,24 @@ pub enum WordRule {
 }
 
 impl WordRule {
-    /// The usual rule for a command that takes no positional arguments, but to which existing
-    /// scripts may pass some. The command ignores them with a warning, so that those scripts keep
-    /// working.
-    ///
-    /// An argument that looks like a flag, or like an action such as `delete`, is an error instead.
-    /// Ignoring it would make the user think that it had taken effect.
+    /// The usual rule for a command that ignores unexpected positional arguments with a warning. It
+    /// still refuses an argument that looks like a flag, or like an action such as `delete`.
     pub const TOLERATED: WordRule = WordRule::Tolerated(HarmlessWords::AllButActions);
 }
 
-/// Existing scripts sometimes pass positional arguments to a command that takes none. This type
-/// says which of those arguments the command ignores with a warning. Other arguments are normally
-/// an error, because ignoring them could make the command do something that the user did not
-/// intend.
+/// Which positional arguments a command that takes none ignores with a warning. Other arguments are
+/// normally an error, because ignoring them could make the command do something that the user did
+/// not intend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarmlessWords {
-    /// The command normally ignores unexpected positional arguments, so that existing scripts that
-    /// pass them keep working. But it refuses the verbs in `ACTION_WORDS`. For example, `operator
-    /// certificates renew` fails, because the user would otherwise think that the certificates had
-    /// been renewed.
+    /// The command ignores unexpected positional arguments, except the verbs in `ACTION_WORDS`. For
+    /// example, `operator certificates renew` fails.
     AllButActions,
-    /// If one of the listed flags is given, an unexpected positional argument is normally an error.
-    /// For example, a user may type `maint -enable web` and mean `-service=web`. Ignoring `web`
-    /// would put the whole node into maintenance.
-    ///
-    /// Without those flags, the command ignores unexpected arguments, unless they look like a flag
-    /// or like an action such as `delete`.
+    /// Like `AllButActions`, but no positional argument is harmless if one of the listed flags is
+    /// given. For example, a user may type `maint -enable web` and mean `-service=web`. Ignoring
+    /// `web` would put the whole node into maintenance.
     NoneWithFlags(&'static [&'static str]),
-    /// The command ignores the listed positional arguments, so that existing scripts that pass them
-    /// keep working. Other positional arguments are normally an error.
+    /// The command ignores only the listed positional arguments.
     Only(&'static [&'static str]),
 }
 
@@ -108,13 +100,7 @@ pub fn read(command: &Command, arguments: &[String]) -> Result<CommandLine, Fail
 fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, Failure> {
     let known_flags = command.all_flags();
     let mut flags = parse(&known_flags, arguments).map_err(Failure::of_flag_error)?;
-    // Find the argument right before the first positional one. The positional arguments come last,
-    // so count back from the end.
-    let before_words = arguments
-        .iter()
-        .rev()
-        .nth(flags.words.len())
-        .map_or("", String::as_str);
+    let before_words = argument_before_words(arguments, &flags);
     // After `--`, everything is a positional argument, even if it looks like a flag.
     let misplaced = if before_words == "--" {
         None
@@ -140,9 +126,8 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         }
         WordRule::Tolerated(harmless) => {
             if !can_ignore_words(&known_flags, &flags, before_words, harmless) {
-                // This command takes no positional arguments, and ignoring the given ones might do
-                // something that the user did not intend. So fail. We call `require_usage` only to
-                // get its standard error message about unexpected arguments.
+                // The command takes no positional arguments, so this fails with the standard error
+                // message about unexpected ones.
                 require_usage(command, &flags.words, misplaced_note)?;
             }
             let ignored = std::mem::take(&mut flags.words);
@@ -150,6 +135,16 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         }
     }
     Ok(CommandLine { flags, warnings })
+}
+
+/// Returns the argument right before the first positional one, or `""` if there is none.
+fn argument_before_words<'a>(arguments: &'a [String], flags: &Parsed) -> &'a str {
+    // The positional arguments come last, so count back from the end.
+    arguments
+        .iter()
+        .rev()
+        .nth(flags.words.len())
+        .map_or("", String::as_str)
 }
 
 /// For a command that takes no positional arguments but was given some, returns true if it is safe
@@ -165,10 +160,9 @@ fn can_ignore_words(
     harmless: HarmlessWords,
 ) -> bool {
     if let Some(is_on) = intended_bool(known_flags, before_words, &flags.words) {
-        // The user has written a value after a boolean flag, as in `-wan false`. The parser has
-        // turned the flag on, and has taken the value for a positional argument. The command may
-        // ignore that argument only if it is `true`. Ignoring `false` would do the opposite of what
-        // the user meant.
+        // In `-wan false`, the parser turns the flag on and takes `false` for a positional
+        // argument. Ignoring it would do the opposite of what the user meant, so only `true` is
+        // safe.
         return is_on && flags.words.len() == 1;
     }
     // Empty arguments are harmless, because they come from empty variables in scripts.

@@ -218,6 +218,9 @@ their short names (Tags, Meta, ...).
     ..Command::FOR_SERVERS
 };
 
+/// The number of spaces between the column of names and the tags, as observed with Consul 1.8.7.
+const TAGS_GAP: usize = 6;
+
 fn services(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let (services, meta) = console.wait(find_services(&client, flags), "Error listing services")?;
@@ -240,11 +243,8 @@ fn services(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     require_all_datacenters(&meta)
 }
 
-/// The number of spaces between the column of names and the tags, as observed with Consul 1.8.7.
-const TAGS_GAP: usize = 6;
-
 /// Returns the name of the node whose id is `id`, if there is such a node.
-async fn name_of(client: &Client, id: &str) -> Result<Option<String>, Error> {
+async fn node_name_by_id(client: &Client, id: &str) -> Result<Option<String>, Error> {
     if !is_id(id) {
         return Ok(None);
     }
@@ -280,7 +280,7 @@ async fn find_services(
         let mut found = with_flags(client.catalog().node(node), flags).await?;
         // If no node has this name, the value of `-node` may be a node id.
         if found.node.is_none()
-            && let Some(name) = name_of(client, node).await?
+            && let Some(name) = node_name_by_id(client, node).await?
         {
             found = with_flags(client.catalog().node(&name), flags).await?;
         }

@@ -42,20 +42,19 @@ impl Definition {
 }
 
 /// Returns the services that the command line defines, either by flags or by naming files.
-/// `command` and `alternative` are only used in error messages.
+/// Error messages name the `action`, such as "registration", and the `alternative` to files.
 ///
 /// Source: Consul's responses, as recorded in transcripts/cli/services.txt.
 fn given_services(
     flags: &Parsed,
     from_flags: Option<Definition>,
-    command: &str,
+    action: &str,
     alternative: &str,
 ) -> Result<Vec<Definition>, Failure> {
     let paths = &flags.words;
     let Some(service) = from_flags else {
         if paths.is_empty() {
-            let text =
-                format!("Service {command} requires at least one argument or {alternative}.");
+            let text = format!("Service {action} requires at least one argument or {alternative}.");
             return Err(Failure::text(text));
         }
         return read(paths);
@@ -71,7 +70,7 @@ fn given_services(
              each value, and quote a value with spaces"
         )));
     }
-    let text = format!("Service {command} requires arguments or -id, not both.");
+    let text = format!("Service {action} requires arguments or -id, not both.");
     Err(Failure::text(text))
 }
 

@@ -54,6 +54,9 @@ there is no such service.
     ..Command::FOR_SERVERS
 };
 
+/// The kind of a TTL check, which waits for the application to report instead of running a probe.
+const TTL: &str = "ttl";
+
 fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [name] = flags.words.as_slice() else {
         return Err(Failure::with_usage(
@@ -75,7 +78,7 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
         (Some(WhyRemoval { id, check_id, ago }), _) => format!(
             ". The agent removed {id} {} ago, because its check {check_id} was critical for longer \
              than DeregisterCriticalServiceAfter",
-            short(*ago)
+            rounded(*ago)
         ),
         (None, []) => String::new(),
         (None, names) => format!("; did you mean {}?", names.join(" or ")),
@@ -177,8 +180,8 @@ fn request_statistics(instance: &BalancedInstance) -> String {
         p99,
         ..
     } = instance;
-    let p50 = short(*p50);
-    let p99 = short(*p99);
+    let p50 = rounded(*p50);
+    let p99 = rounded(*p99);
     format!("; {requests} requests, {errors} failed, {open} open, p50 {p50}, p99 {p99}")
 }
 
@@ -243,12 +246,12 @@ fn check_lines(check: &WhyCheck) -> Vec<String> {
 fn runs_text(runs: &WhyRuns, kind: &str) -> String {
     let mut parts = Vec::new();
     match (&runs.last, kind) {
-        (Some(last), TTL) => parts.push(format!("reported {} ago", short(last.ago))),
+        (Some(last), TTL) => parts.push(format!("reported {} ago", rounded(last.ago))),
         (Some(last), _) => {
             parts.push(format!(
                 "ran {} ago, took {}",
-                short(last.ago),
-                short(last.took)
+                rounded(last.ago),
+                rounded(last.took)
             ));
         }
         (None, TTL) => parts.push("no report yet".to_owned()),
@@ -262,7 +265,7 @@ fn runs_text(runs: &WhyRuns, kind: &str) -> String {
         ("its service is removed in", runs.removal_in),
     ] {
         if span.0 > 0 {
-            parts.push(format!("{label} {}", short(span)));
+            parts.push(format!("{label} {}", rounded(span)));
         }
     }
     match runs.failures_in_a_row {
@@ -283,7 +286,7 @@ fn runs_text(runs: &WhyRuns, kind: &str) -> String {
 
 /// Rounds a duration for display: to whole seconds from 10 s, to tenths of a second from 1 s, to
 /// milliseconds from 1 ms, and to microseconds below that.
-fn short(span: GoDuration) -> GoDuration {
+fn rounded(span: GoDuration) -> GoDuration {
     const MICROSECOND: i64 = 1_000;
     const MILLISECOND: i64 = 1_000 * MICROSECOND;
     const SECOND: i64 = 1_000 * MILLISECOND;
@@ -297,12 +300,9 @@ fn short(span: GoDuration) -> GoDuration {
         _ => MICROSECOND,
     };
     // Round half up, but keep the exact duration if it would round to zero.
-    let rounded = nanos.saturating_add(unit / 2) / unit * unit;
-    GoDuration(if rounded == 0 { nanos } else { rounded })
+    let nearest = nanos.saturating_add(unit / 2) / unit * unit;
+    GoDuration(if nearest == 0 { nanos } else { nearest })
 }
-
-/// The kind of a TTL check, which waits for the application to report instead of running a probe.
-const TTL: &str = "ttl";
 
 #[cfg(test)]
 mod tests {
@@ -320,7 +320,7 @@ mod tests {
             (59_978_929_545, "1m0s"),
             (3_725_400_000_000, "1h2m5s"),
         ] {
-            assert_eq!(short(GoDuration(nanos)).to_string(), expected);
+            assert_eq!(rounded(GoDuration(nanos)).to_string(), expected);
         }
     }
 

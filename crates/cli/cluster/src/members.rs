@@ -1,6 +1,8 @@
 //! The `members` command: prints a table of the cluster's members, as the agent sees them. Most
 //! columns come from the tags that each member announces by gossip.
 
+use std::cmp::Ordering;
+
 use regex_lite::Regex;
 use tribune_api::address::host_and_port;
 use tribune_cli_base::output::table;
@@ -55,6 +57,8 @@ const STATUS_LEFT: i64 = 3;
 const TRIBUNE_BUILD_SUFFIX: &str = ":tribune";
 const PARTITION_TAG: &str = "ap";
 const SEGMENT_TAG: &str = "segment";
+/// The prefix of the error message for a request whose failure the command ignores.
+const UNSHOWN_ERROR_PREFIX: &str = "";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let status_pattern = compile_status_pattern(flags.text_or("status", ""))?;
@@ -79,12 +83,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::code(EXIT_NO_MATCH));
     }
     members.iter_mut().for_each(fill_in_segment_and_partition);
-    // Servers are listed before client agents, and each group is sorted by name. "server" follows
-    // "client" in the alphabet, hence the reversal.
-    members.order_by(|a, b| {
-        let servers_first = agent_type(a).cmp(agent_type(b)).reverse();
-        servers_first.then_with(|| a.name.cmp(&b.name))
-    });
+    members.order_by(servers_first_then_by_name);
     let rows = if flags.bool("detailed") {
         detailed_rows(&members)
     } else {
@@ -95,7 +94,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // The warning about a missing leader appears only on a terminal, so that scripts get Consul's
     // output.
     if console.is_terminal()
-        && let Ok(agent_info) = console.wait(client.agent().itself(), "")
+        && let Ok(agent_info) = console.wait(client.agent().itself(), UNSHOWN_ERROR_PREFIX)
         && let Some(cause) = agent_info
             .stats
             .get("consul")
@@ -104,6 +103,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.error(&messages::no_leader(cause));
     }
     Ok(())
+}
+
+fn servers_first_then_by_name(a: &Member, b: &Member) -> Ordering {
+    // "server" follows "client" in the alphabet, hence the reversal.
+    let servers_first = agent_type(a).cmp(agent_type(b)).reverse();
+    servers_first.then_with(|| a.name.cmp(&b.name))
 }
 
 fn compile_status_pattern(pattern: &str) -> Result<Regex, Failure> {

@@ -2,7 +2,11 @@
 //! -wait` use this module to wait for those nodes.
 //!
 //! A node applies keys by syncing them to files or to a program, and reports the result to the
-//! leader. A listener is a client that only watches the keys, and is not waited for.
+//! leader. A listener is a client that only watches the keys, and is not waited for. A staged
+//! rollout gives new values to a few nodes at a time, before it writes them to the KV store.
+//!
+//! `read` asks the servers once, `poll_until_settled` asks repeatedly, and `report_wait` prints the
+//! result of the wait.
 
 use std::cmp::Reverse;
 use std::thread::sleep;
@@ -42,19 +46,16 @@ listed as listeners. It exits with 2 if a node does not have the newest keys.
     ..Command::FOR_SERVERS
 };
 
-/// The exit code when a write of keys has succeeded, but some nodes have not yet applied the new
-/// values to their files or programs.
+/// The exit code when keys were written, but some nodes have not applied the new values yet.
 pub(super) const EXIT_INCOMPLETE: u8 = 2;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
 /// The shortest pause between two polls. The pause grows with the time already spent waiting.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// When a node starts to sync keys to files or to a program, the servers learn of it within this
-/// time. If they list no nodes at all, the command keeps polling for this long before it believes
-/// them.
+/// The servers learn within this time that a node has started to sync keys. If they list no nodes
+/// at all, the command keeps polling for this long before it believes them.
 const NEW_NODE_TIME: Duration = Duration::from_secs(1);
-/// The most nodes shown in the progress table, which a terminal redraws while the command waits for
-/// nodes to apply new values.
+/// The most nodes in the progress table that a terminal redraws during a wait.
 const LIVE_ROWS_MAX: usize = 10;
 /// How many characters of the hash of a node's synced content are shown.
 const HASH_CHARS: usize = 12;
@@ -79,9 +80,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     require_all_current(&applied, waits)
 }
 
-/// Formats the output of `kv applied`, in three sections separated by blank lines. They are a table
-/// of the nodes that sync the KV keys to files or programs, a table of the clients that only watch
-/// the keys, and a summary.
+/// Formats the output of `kv applied`: a table of the nodes, a table of the listeners, and a
+/// summary, separated by blank lines.
 fn describe(applied: &Applied) -> String {
     let mut sections = vec![
         nodes_table(&applied.nodes),
@@ -95,15 +95,13 @@ fn describe(applied: &Applied) -> String {
     sections.join("\n")
 }
 
-/// Nodes can sync the KV keys below a prefix to files or programs. This says which values of those
-/// keys a node must have in order to count as up to date.
+/// Which values of the synced keys a node must have in order to count as up to date.
 #[derive(Clone, Copy)]
 pub(super) enum Goal {
     Newest,
     /// A node is up to date once it has the KV values that were written at this index.
     Index(u64),
-    /// A node is up to date once it has the KV values of the staged rollout with this id. A staged
-    /// rollout gives new values to a few nodes at a time.
+    /// A node is up to date once it has the KV values of the staged rollout with this id.
     Rollout(u64),
 }
 
@@ -148,9 +146,8 @@ pub(super) fn report_wait(
     let mut nodes = applied.nodes.clone();
     let mut line = summary(&nodes);
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
-    // Report which node was slowest to apply the KV write that we have waited for. A node's status
-    // changes when it applies the write, and `age_ms` is the time since that change. So the slowest
-    // node has the lowest `age_ms`.
+    // `age_ms` is the time since a node applied the write, so the slowest node has the lowest
+    // value.
     if let Some(slowest) = current.min_by_key(|node| node.age_ms)
         && let Some(time) = began
             .elapsed()
@@ -193,13 +190,7 @@ pub(super) fn poll_until_settled(
         if let Some(mut applied) = applied {
             keep_vanished(&mut applied.nodes, earlier_nodes);
             earlier_nodes = applied.nodes.clone();
-            let is_pending = applied
-                .nodes
-                .iter()
-                .any(|node| matches!(node.state, NodeState::Behind | NodeState::Silent));
-            let nodes_may_appear = applied.nodes.is_empty() && began.elapsed() < NEW_NODE_TIME;
-            let is_settled = !is_pending && !nodes_may_appear;
-            if is_late || is_settled {
+            if is_late || is_settled(&applied.nodes, began) {
                 // Erase the progress table.
                 console.live("");
                 return Ok(applied);
@@ -208,6 +199,15 @@ pub(super) fn poll_until_settled(
         }
         sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
     }
+}
+
+/// Returns true if no node is left to wait for. `began` is the start of the wait.
+fn is_settled(nodes: &[NodeProgress], began: Instant) -> bool {
+    let is_pending = nodes
+        .iter()
+        .any(|node| matches!(node.state, NodeState::Behind | NodeState::Silent));
+    let nodes_may_appear = nodes.is_empty() && began.elapsed() < NEW_NODE_TIME;
+    !is_pending && !nodes_may_appear
 }
 
 /// Adds back the nodes that an earlier poll returned, but that are missing from `nodes`.
@@ -284,14 +284,12 @@ fn nodes_table(nodes: &[NodeProgress]) -> String {
     table(&rows)
 }
 
-/// Formats a node's row of the table. A node may sync several sets of KV keys to files or programs.
-/// The row lists the applied KV index and the content hash for each set, separated by commas.
+/// Formats a node's row of the table. A node may sync several sets of keys, so the row lists the
+/// applied index and the content hash of each set, separated by commas.
 fn node_row(progress: &NodeProgress) -> Vec<String> {
     let indexes = progress.syncs.iter().map(|sync| match &sync.applied {
         Some(version) if version.pushes.is_empty() => version.index.to_string(),
-        // The node has applied the KV store as of `version.index`, plus the values of a staged
-        // rollout. A staged rollout gives new values to selected nodes before it writes them to the
-        // KV store.
+        // The node also has values from a staged rollout, which are not in the KV store yet.
         Some(version) => format!("{}+push", version.index),
         None => "-".to_owned(),
     });

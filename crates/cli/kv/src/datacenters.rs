@@ -28,9 +28,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// would not be replicated: either this datacenter itself replicates them from elsewhere, or no
 /// other datacenter is configured to replicate them.
 pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(), Failure> {
-    let (own, others) = list_datacenters(flags, home, prefix)?;
-    let own_report = own.and_then(|own| own.report).unwrap_or_default();
-    if let Some(copy) = own_report
+    let (home_status, others) = list_datacenters(flags, home, prefix)?;
+    let home_report = home_status
+        .and_then(|status| status.report)
+        .unwrap_or_default();
+    if let Some(copy) = home_report
         .key_copies()
         .find(|copy| prefix.starts_with(&copy.prefix))
     {
@@ -97,11 +99,11 @@ fn list_datacenters(
     let mut statuses = decode::datacenters(answer).map_err(unexpected_answer)?;
     let name = flags.given("datacenter");
     // Without `-datacenter`, take the first in the list.
-    let own_position = statuses
+    let home_position = statuses
         .iter()
         .position(|status| name.is_none_or(|name| status.name.eq_ignore_ascii_case(name)));
-    let own = own_position.map(|position| statuses.remove(position));
-    Ok((own, statuses))
+    let home_status = home_position.map(|position| statuses.remove(position));
+    Ok((home_status, statuses))
 }
 
 /// Waits until the nodes in every datacenter have applied the new values below `prefix`, and prints
@@ -127,7 +129,7 @@ pub(super) fn wait(
     for datacenter in &datacenters {
         let name = &datacenter.name;
         let remote = Requests::new(console, &flags.with("datacenter", name))?;
-        match wait_for_one(console, home, &remote, datacenter, prefix, began + timeout) {
+        match wait_for_datacenter(console, home, &remote, datacenter, prefix, began + timeout) {
             Ok(Applied {
                 nodes, incomplete, ..
             }) => {
@@ -137,20 +139,25 @@ pub(super) fn wait(
                 }
                 combined.incomplete |= incomplete;
             }
-            Err(Failure { text, .. }) => combined.nodes.push(NodeProgress {
-                node: format!("*.{name}"),
-                state: NodeState::Behind,
-                error: text.unwrap_or_default(),
-                ..NodeProgress::default()
-            }),
+            Err(Failure { text, .. }) => combined.nodes.push(whole_datacenter_behind(name, text)),
         }
     }
     report_wait(console, &combined, began)
 }
 
+/// Returns one row that stands for all nodes of a datacenter for which the wait has failed.
+fn whole_datacenter_behind(name: &str, error: Option<String>) -> NodeProgress {
+    NodeProgress {
+        node: format!("*.{name}"),
+        state: NodeState::Behind,
+        error: error.unwrap_or_default(),
+        ..NodeProgress::default()
+    }
+}
+
 /// Waits until `datacenter` has replicated the keys below `prefix`, and its nodes have applied the
 /// new values to their files or programs.
-fn wait_for_one(
+fn wait_for_datacenter(
     console: &mut Console,
     home: &Requests,
     remote: &Requests,
@@ -175,16 +182,13 @@ fn wait_for_one(
         ..
     } in report.key_copies()
     {
-        // We wrote the keys below `prefix`, and the remote datacenter replicates those below
-        // `copied`. Wait only for the overlap, which is the longer of the two prefixes. One starts
-        // with the other, so `max` returns the longer one.
+        // Wait only for the keys that are both written and replicated. One of the two prefixes
+        // starts with the other, so `max` returns the longer one, which covers exactly those keys.
         let shared = prefix.max(copied.as_str());
         wait_for_copy(home, remote, shared, error, until)?;
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
-        // Next, wait until the nodes in the remote datacenter have applied our KV write. We cannot
-        // identify the write by its index, because each datacenter has its own Raft indexes. So
-        // pass `None`, which waits until the nodes have applied whatever values that datacenter
-        // currently stores.
+        // Each datacenter has its own Raft indexes, so our write cannot be identified in the remote
+        // one. Wait until its nodes have applied whatever values it currently stores.
         let written = None;
         let time_left = until.saturating_duration_since(Instant::now());
         let applied = poll_until_settled(console, remote, shared, written, time_left)?;
@@ -247,12 +251,8 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
     for KeyInBoth { copied, original } in by_key.into_values() {
-        // We are checking whether the replicating datacenter has the same keys as its source. Keys
-        // that a session has locked are not replicated, so they may differ, and we skip them.
-        //
-        // If the source has the key (`original`), only a lock in the source counts. Otherwise,
-        // locking the replicated key (`copied`) would keep us from noticing that its value is
-        // outdated.
+        // If the source has the key, only a lock in the source counts. Otherwise, locking the
+        // replicated key would hide that its value is outdated.
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

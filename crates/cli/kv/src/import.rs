@@ -42,6 +42,30 @@ content of a file (@file), or standard input (-).
     ..Command::FOR_SERVERS
 };
 
+/// The most operations of a transaction that every version of Consul takes.
+const TXN_OPS_MAX: usize = 64;
+
+/// Limits the body of a transaction. Servers accept 512 KiB by default.
+const TXN_BYTES_MAX: usize = 384 << 10;
+
+/// The bytes of an operation in JSON besides its key and its value.
+const OP_BYTES: usize = 128;
+
+/// The status of a request that the servers' rate limit has refused. Such a request has no effect.
+const TOO_MANY_REQUESTS: u16 = 429;
+
+/// The pause before a rate-limited request is retried. It is the time that servers ask for.
+const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The import gives up if the rate limit refuses one batch for this long.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The HTTP status with which the agent refuses a transaction that has too many bytes or too many
+/// operations.
+const TOO_LARGE: u16 = 413;
+
+const NOTHING_IMPORTED: &str = "Nothing was imported";
+
 /// One key of an export. Source: Consul's behaviour, as recorded in transcripts/cli/kv.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -66,11 +90,25 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .collect::<Result<Vec<_>, _>>()?;
     let client = console.client(flags)?;
     let prefix = flags.text_or("prefix", "");
+    let keys = key_writes(prefix, &entries, values)?;
+    warn_of_unusual_keys(console, &keys);
+
+    let write = async |batch: &[KeyWrite]| write_batch(&client, batch).await;
+    let print_imported = |key: &str| console.line(&format!("Imported: {key}"));
+    runtime()?.block_on(write_all(&keys, write, print_imported))
+}
+
+/// Pairs the key of each entry, below `prefix`, with its decoded value. Fails if a key is empty.
+fn key_writes(
+    prefix: &str,
+    entries: &[Entry],
+    values: Vec<Value>,
+) -> Result<Vec<KeyWrite>, Failure> {
     let mut keys = Vec::new();
     for (entry, value) in entries.iter().zip(values) {
         let key = joined(prefix, &entry.key);
         let body_bytes = OP_BYTES + key.len() + entry.value.len();
-        keys.push(Key {
+        keys.push(KeyWrite {
             key,
             value,
             body_bytes,
@@ -82,11 +120,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Error! Entry {number} has no key. {NOTHING_IMPORTED}"
         )));
     }
-    warn_of_unusual_keys(console, &keys);
-
-    let write = async |batch: &[Key]| write_batch(&client, batch).await;
-    let print_imported = |key: &str| console.line(&format!("Imported: {key}"));
-    runtime()?.block_on(write_all(&keys, write, print_imported))
+    Ok(keys)
 }
 
 /// Loads and parses the export that the command's argument contains or names.
@@ -109,8 +143,8 @@ fn read_entries(console: &mut Console, flags: &Parsed) -> Result<Vec<Entry>, Fai
 
 /// Warns of keys that start with a slash or have a control character, because they do not fit in an
 /// ordinary URL. They are imported nevertheless.
-fn warn_of_unusual_keys(console: &mut Console, keys: &[Key]) {
-    for Key { key, .. } in keys {
+fn warn_of_unusual_keys(console: &mut Console, keys: &[KeyWrite]) {
+    for KeyWrite { key, .. } in keys {
         if key.starts_with('/') || key.contains(char::is_control) {
             console.error(&format!(
                 "Warning: most clients cannot read the key {key:?}, because it begins with a \
@@ -121,7 +155,7 @@ fn warn_of_unusual_keys(console: &mut Console, keys: &[Key]) {
 }
 
 /// A key to write.
-struct Key {
+struct KeyWrite {
     key: String,
     value: Value,
     /// The approximate size of this key's operation in the body of a transaction.
@@ -131,29 +165,29 @@ struct Key {
 /// Writes the keys in order, with many keys in each transaction. If a transaction is refused, its
 /// size is halved until the server accepts it, or until the offending key is alone in it.
 async fn write_all(
-    keys: &[Key],
-    write: impl AsyncFn(&[Key]) -> Result<(), Error>,
+    keys: &[KeyWrite],
+    write: impl AsyncFn(&[KeyWrite]) -> Result<(), Error>,
     mut on_imported: impl FnMut(&str),
 ) -> Result<(), Failure> {
     let mut rest = keys;
     // The most keys to put into the next transaction. It is halved when a transaction is refused.
-    // It doubles after each success, up to `server_count_max`, so that one refusal does not slow
+    // It doubles after each success, up to `server_len_max`, so that one refusal does not slow
     // down the rest of the import.
-    let mut count_max = TXN_OPS_MAX;
+    let mut batch_len_max = TXN_OPS_MAX;
     // The number of keys that the server is assumed to accept in one transaction.
-    let mut server_count_max = TXN_OPS_MAX;
+    let mut server_len_max = TXN_OPS_MAX;
     while !rest.is_empty() {
-        let (batch, after_batch) = rest.split_at(batch_len(rest, count_max));
+        let (batch, after_batch) = rest.split_at(batch_len(rest, batch_len_max));
         match write_with_retries(&write, batch).await {
             Ok(()) => {
                 batch.iter().for_each(|entry| on_imported(&entry.key));
                 rest = after_batch;
-                count_max = server_count_max.min(2 * count_max);
+                batch_len_max = server_len_max.min(2 * batch_len_max);
             }
             Err(error) if batch.len() > 1 && !error.is_transient() => {
-                count_max = batch.len() / 2;
+                batch_len_max = batch.len() / 2;
                 if error.status() == Some(TOO_LARGE) {
-                    server_count_max = count_max;
+                    server_len_max = batch_len_max;
                 }
             }
             Err(error) => return Err(failure(keys, rest, batch, &error)),
@@ -164,8 +198,8 @@ async fn write_all(
 
 /// Writes a batch, and retries while the servers' rate limit refuses it.
 async fn write_with_retries(
-    write: impl AsyncFn(&[Key]) -> Result<(), Error>,
-    batch: &[Key],
+    write: impl AsyncFn(&[KeyWrite]) -> Result<(), Error>,
+    batch: &[KeyWrite],
 ) -> Result<(), Error> {
     let mut waited = Duration::ZERO;
     loop {
@@ -173,17 +207,17 @@ async fn write_with_retries(
             Err(error) if error.status() == Some(TOO_MANY_REQUESTS) => error,
             result => return result,
         };
-        waited += PAUSE;
+        waited += RATE_LIMIT_PAUSE;
         if waited > WAIT_MAX {
             return Err(error);
         }
-        sleep(PAUSE).await;
+        sleep(RATE_LIMIT_PAUSE).await;
     }
 }
 
 /// Builds the error for a failed `batch`, which tells the user how far the import got. `rest` has
 /// the keys from the start of that batch.
-fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure {
+fn failure(keys: &[KeyWrite], rest: &[KeyWrite], batch: &[KeyWrite], error: &Error) -> Failure {
     let first = rest.first().map_or("", |entry| &entry.key);
     let done = keys.len() - rest.len();
     let total = keys.len();
@@ -209,10 +243,10 @@ fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure 
 }
 
 /// Returns how many of the next keys fit into one transaction, which is at least one.
-fn batch_len(keys: &[Key], count_max: usize) -> usize {
+fn batch_len(keys: &[KeyWrite], batch_len_max: usize) -> usize {
     let mut bytes = 0;
     let mut count = 0;
-    for entry in keys.iter().take(count_max) {
+    for entry in keys.iter().take(batch_len_max) {
         bytes += entry.body_bytes;
         if bytes > TXN_BYTES_MAX {
             break;
@@ -223,7 +257,7 @@ fn batch_len(keys: &[Key], count_max: usize) -> usize {
 }
 
 /// Writes a batch as one transaction. A single key is written with a plain request if possible.
-async fn write_batch(client: &Client, batch: &[Key]) -> Result<(), Error> {
+async fn write_batch(client: &Client, batch: &[KeyWrite]) -> Result<(), Error> {
     if let [only] = batch
         && (fits_in_url(&only.key) || only.body_bytes > TXN_BYTES_MAX)
     {
@@ -255,28 +289,6 @@ fn fits_in_url(key: &str) -> bool {
     !key.starts_with(['/', ' ']) && !key.ends_with(' ') && key.chars().all(is_usual)
 }
 
-/// The most operations of a transaction that every version of Consul takes.
-const TXN_OPS_MAX: usize = 64;
-
-/// Limits the body of a transaction. Servers accept 512 KiB by default.
-const TXN_BYTES_MAX: usize = 384 << 10;
-
-/// The bytes of an operation in JSON besides its key and its value.
-const OP_BYTES: usize = 128;
-
-/// The status of a request that the servers' rate limit has refused. Such a request has no effect.
-const TOO_MANY_REQUESTS: u16 = 429;
-
-/// The pause before a rate-limited request is retried. It is the time that servers ask for.
-const PAUSE: Duration = Duration::from_secs(1);
-
-/// The import gives up if the rate limit refuses one batch for this long.
-const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// The HTTP status with which the agent refuses a transaction that has too many bytes or too many
-/// operations.
-const TOO_LARGE: u16 = 413;
-
 /// Why a document cannot be imported.
 #[derive(Debug, thiserror::Error)]
 enum DocumentError {
@@ -300,8 +312,6 @@ fn parse(bytes: &[u8]) -> Result<Vec<Entry>, DocumentError> {
         Err(_) => Err(DocumentError::TrailingData),
     }
 }
-
-const NOTHING_IMPORTED: &str = "Nothing was imported";
 
 /// Refuses an entry from another namespace or partition, because it would overwrite the key of the
 /// same name here.
@@ -365,8 +375,8 @@ mod tests {
         assert_eq!(parse(b"[]\n").unwrap(), []);
     }
 
-    fn keys(count: usize) -> Vec<Key> {
-        let key = |at: usize| Key {
+    fn keys(count: usize) -> Vec<KeyWrite> {
+        let key = |at: usize| KeyWrite {
             key: at.to_string(),
             value: "".into(),
             body_bytes: 1000,
@@ -378,7 +388,7 @@ mod tests {
     async fn written(count: usize, bad: usize, ops_max: usize) -> (Vec<String>, usize, bool) {
         let written = RefCell::new(Vec::new());
         let requests = Cell::new(0);
-        let write = async |batch: &[Key]| {
+        let write = async |batch: &[KeyWrite]| {
             requests.set(requests.get() + 1);
             let has_bad = batch.iter().any(|entry| entry.key == bad.to_string());
             let status = match batch.len() > ops_max {
@@ -410,7 +420,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_error_says_what_is_imported() {
-        let lost = async |batch: &[Key]| match batch[0].key.as_str() {
+        let lost = async |batch: &[KeyWrite]| match batch[0].key.as_str() {
             "0" => Ok(()),
             _ => {
                 let body = "No cluster leader".to_owned();
@@ -439,7 +449,7 @@ mod tests {
                 body: String::new(),
             })
         };
-        let every_second = async |_: &[Key]| {
+        let every_second = async |_: &[KeyWrite]| {
             requests.set(requests.get() + 1);
             if requests.get() % 2 == 0 {
                 Ok(())
@@ -458,7 +468,7 @@ mod tests {
             (640, 20, 10)
         );
         let start = tokio::time::Instant::now();
-        let never = async |_: &[Key]| busy();
+        let never = async |_: &[KeyWrite]| busy();
         assert!(write_all(&keys(640), never, |_| {}).await.is_err());
         assert_eq!(start.elapsed(), WAIT_MAX);
     }

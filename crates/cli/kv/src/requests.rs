@@ -35,6 +35,8 @@ pub(super) const RECURSE: Flag = Flag::bool(
 );
 pub(super) const YES: Flag = Flag::bool("yes", "Do not ask for confirmation.");
 
+const AGENT_TOO_OLD: &str = "the agent does not have this feature: it needs a newer Tribune";
+
 /// The names and values of a request's query parameters.
 pub(super) type Params = Vec<(&'static str, String)>;
 
@@ -112,10 +114,8 @@ impl Requests {
     /// Asks the servers to validate a write without making it. Returns `None` if the servers or the
     /// agent are too old to support dry runs.
     ///
-    /// Servers that old also fail to refuse a write that interferes with a staged rollout (a `kv
-    /// push` that reaches the nodes in steps). So in that case this function looks for a running
-    /// rollout of the key itself. If it finds one, it returns an error instead of `None`, which
-    /// stops the command before the real write.
+    /// Servers that old do not refuse a write that interferes with a staged rollout. So with them,
+    /// this function itself fails if a rollout of the key is running.
     pub fn dry_run(
         &self,
         (route, key): (&str, &str),
@@ -198,8 +198,6 @@ impl Requests {
         }
     }
 }
-
-const AGENT_TOO_OLD: &str = "the agent does not have this feature: it needs a newer Tribune";
 
 fn borrowed(params: &Params) -> Vec<(&'static str, &str)> {
     params

@@ -106,6 +106,11 @@ Creates a session on the agent's node and prints its id.
     ..Command::FOR_SERVERS
 };
 
+/// The longest lock-delay that a session may have, in nanoseconds.
+///
+/// Source: Consul 2.1 documentation, "Create session".
+const LOCK_DELAY_MAX_NS: i64 = 60_000_000_000;
+
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let request = request(flags)?;
@@ -165,11 +170,6 @@ fn parse_lock_delay(flags: &Parsed) -> Result<Option<LockDelay>, Failure> {
     }
     Ok(Some(LockDelay(delay)))
 }
-
-/// The longest lock-delay that a session may have, in nanoseconds.
-///
-/// Source: Consul 2.1 documentation, "Create session".
-const LOCK_DELAY_MAX_NS: i64 = 60_000_000_000;
 
 /// `session destroy`: ends a session, and with it its locks.
 pub const DESTROY: Command = Command {

@@ -10,8 +10,7 @@ use tribune_client::api::visible;
 
 use crate::members::build;
 
-/// `Console::wait` requires a text to put in front of a request's error message. This empty text is
-/// passed where the command ignores the error, so that the message is never printed.
+/// The prefix of the error message for a request whose failure the command ignores.
 const UNSHOWN_ERROR_PREFIX: &str = "";
 
 pub const COMMAND: Command = Command {

@@ -76,8 +76,8 @@ const EXIT_FAILED: u8 = 1;
 /// something that would keep a datacenter from becoming the primary.
 const EXIT_FINDINGS: u8 = 2;
 
-fn decode<T: DeserializeOwned>(value: Value, failure: &str) -> Result<T, Failure> {
-    serde_json::from_value(value).map_err(|error| Failure::text(format!("{failure}: {error}")))
+fn decode<T: DeserializeOwned>(value: Value, error_prefix: &str) -> Result<T, Failure> {
+    serde_json::from_value(value).map_err(|error| Failure::text(format!("{error_prefix}: {error}")))
 }
 
 fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -90,19 +90,21 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     settle(console, flags, keep)
 }
 
-/// Resolves the differences between a datacenter's replicated data and the datacenter that the data
-/// comes from. `keep` says which of the two datacenters has the right data. The differing rows in
-/// the other datacenter are overwritten with that data.
+/// Settles the rows in which a datacenter differs from the one that it replicates. `keep` says
+/// which side has the right data, and the other side is overwritten.
 fn settle(console: &mut Console, flags: &Parsed, keep: Side) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
-    let failure = "Error settling";
+    let error_prefix = "Error settling";
     let body = json!(Settlement {
         keep,
         names: flags.words.clone()
     });
-    let settled = console.wait(raw::send(&client, "PUT", COPIES_ROUTE, "", &body), failure)?;
-    let settled: Differences = decode(settled, failure)?;
+    let settled = console.wait(
+        raw::send(&client, "PUT", COPIES_ROUTE, "", &body),
+        error_prefix,
+    )?;
+    let settled: Differences = decode(settled, error_prefix)?;
     if settled.count == 0 {
         let hint = if flags.given("datacenter").is_some() {
             ""
@@ -130,29 +132,29 @@ fn settle(console: &mut Console, flags: &Parsed, keep: Side) -> Result<(), Failu
     Ok(())
 }
 
+/// Shows the differing rows of the datacenter that `-datacenter` names, or else of each datacenter.
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
-    let failure = "Error listing the differences";
+    let error_prefix = "Error listing the differences";
     let mut by_datacenter = Vec::<Differences>::new();
-    // Collects a line of text for each problem, such as replication that has stopped, a datacenter
-    // that cannot be asked, or data that differs between datacenters. If there are any, the command
-    // fails and prints them as its error message.
+    // Each problem, such as stopped replication, becomes one line of the command's error message.
     let mut problems = Vec::new();
     let datacenters = match flags.given("datacenter") {
         Some(name) => vec![name.to_owned()],
         None => {
             let client = console.client(flags)?;
-            let statuses = console.wait(raw::get(&client, DATACENTERS_ROUTE, "", &[]), failure)?;
-            let statuses: Vec<DatacenterStatus> = decode(statuses, failure)?;
-            problems.extend(statuses.iter().flat_map(stopped_copies));
+            let statuses =
+                console.wait(raw::get(&client, DATACENTERS_ROUTE, "", &[]), error_prefix)?;
+            let statuses: Vec<DatacenterStatus> = decode(statuses, error_prefix)?;
+            problems.extend(statuses.iter().flat_map(stopped_replication_warnings));
             statuses.into_iter().map(|status| status.name).collect()
         }
     };
     for name in datacenters {
         let client = console.client(&flags.with("datacenter", &name))?;
-        let failure = format!("Cannot ask {name}");
-        match console.wait(raw::get(&client, COPIES_ROUTE, "", &[]), &failure) {
-            Ok(differences) => by_datacenter.push(decode(differences, &failure)?),
+        let error_prefix = format!("Cannot ask {name}");
+        match console.wait(raw::get(&client, COPIES_ROUTE, "", &[]), &error_prefix) {
+            Ok(differences) => by_datacenter.push(decode(differences, &error_prefix)?),
             Err(Failure { text, .. }) => problems.extend(text),
         }
     }
@@ -169,6 +171,11 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         return Ok(());
     }
+    Err(failure_for_problems(&problems, &by_datacenter))
+}
+
+/// Reports `problems`, with an exit code that tells whether any rows differ.
+fn failure_for_problems(problems: &[String], by_datacenter: &[Differences]) -> Failure {
     let has_differences = by_datacenter
         .iter()
         .any(|differences| differences.count > 0);
@@ -177,10 +184,10 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         EXIT_FAILED
     };
-    Err(Failure {
+    Failure {
         code,
         ..Failure::multiline(problems.join("\n"))
-    })
+    }
 }
 
 /// Returns advice on how to resolve the rows in which a datacenter differs from the datacenter that
@@ -212,15 +219,18 @@ fn advice(differences: &Differences) -> Vec<String> {
 /// Returns a warning for each kind of data that the datacenter is failing to replicate. The
 /// operator needs these warnings because the reported differences between the datacenters may then
 /// be out of date.
-fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
+fn stopped_replication_warnings(status: &DatacenterStatus) -> impl Iterator<Item = String> {
     let copies = status.report.iter().flat_map(|report| &report.replication);
     copies
         .filter(|copy| copy.lag_ms >= STOPPED_LAG_MS && !copy.error.is_empty())
         .map(|copy| {
             let name = &status.name;
-            let rows = copy.subject();
+            let subject = copy.subject();
             let source = &copy.source;
-            let why = format!("{name} cannot compare {rows} with {source}: {}", copy.error);
+            let why = format!(
+                "{name} cannot compare {subject} with {source}: {}",
+                copy.error
+            );
             visible::line(&why).to_string()
         })
 }
@@ -284,15 +294,13 @@ fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let params: &[_] = if is_forced { &[("force", "")] } else { &[] };
     let client = console.client(flags)?;
-    let failure = "Error promoting the datacenter";
+    let error_prefix = "Error promoting the datacenter";
     let request = raw::send_with(&client, "PUT", (route, name), params, &Value::Null);
-    let report: Promotion = decode(console.wait(request, failure)?, failure)?;
+    let report: Promotion = decode(console.wait(request, error_prefix)?, error_prefix)?;
     show(console, as_json, &report, promotion_text);
     if is_dry_run && !is_forced && !report.obstacles.is_empty() {
-        // `report` is the result of a dry run, and lists obstacles to making this datacenter the
-        // primary. `-force` overrides most obstacles, but cannot help if the servers are too old to
-        // support promotion. The agent signals that case by leaving `previous`, the name of the
-        // current primary, empty.
+        // `-force` cannot help if the servers are too old to support promotion. The agent signals
+        // that case by leaving `previous`, the name of the current primary, empty.
         let can_be_forced = !report.previous.is_empty();
         let unless = if can_be_forced { " without -force" } else { "" };
         return Err(Failure {

@@ -56,9 +56,9 @@ and replication. It names each broken link, and then exits with 2.
     ..Command::FOR_SERVERS
 };
 
-const ROUTE: &str = "/v1/operator/datacenter/";
-/// The most explanations that `why datacenter` prints for one failed or skipped test, such as the
-/// test of gossip or TLS. `-format=json` shows all of them.
+const ONE_DATACENTER_ROUTE: &str = "/v1/operator/datacenter/";
+/// The most explanations that `why datacenter` prints for one broken or untested link.
+/// `-format=json` shows all of them.
 const CAUSES_SHOWN_MAX: usize = 3;
 /// The text in the state column for a datacenter that has just failed. It explains why the server
 /// count and the round-trip time still look healthy: they come from gossip, which is slower to
@@ -99,7 +99,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Formats a table of the datacenters, followed by a table of their replications if there are any.
+/// Formats a table of the datacenters, followed by a table of their copies if there are any.
 fn tables(statuses: &[DatacenterStatus]) -> String {
     let primaries: SortedSet<_> = statuses.iter().filter_map(primary_of).collect();
     let is_primary_disputed = primaries.len() > 1;
@@ -176,7 +176,7 @@ fn copy_row(datacenter: &str, copy: &Replication) -> Vec<String> {
 fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let name = datacenter_argument(flags)?;
     let client = console.client(flags)?;
-    let request = raw::send(&client, "DELETE", ROUTE, name, &Value::Null);
+    let request = raw::send(&client, "DELETE", ONE_DATACENTER_ROUTE, name, &Value::Null);
     console.wait(request, "Error removing the datacenter")?;
     console.line(&format!("Removed the datacenter {name}"));
     Ok(())
@@ -185,14 +185,19 @@ fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let name = datacenter_argument(flags)?;
     let as_json = wants_json(flags)?;
-    let tests: Vec<LinkTest> = read(console, flags, ROUTE, name, "Error testing the links")?;
+    let tests: Vec<LinkTest> = read(
+        console,
+        flags,
+        ONE_DATACENTER_ROUTE,
+        name,
+        "Error testing the links",
+    )?;
     show(console, as_json, tests.as_slice(), format_results);
     require_working_links(&tests)
 }
 
-/// Fails with exit code 2 if any connection test between the two datacenters (gossip or TLS, for
-/// example) has failed or could not be run. The error names the failed tests or, if there are none,
-/// those that were not run.
+/// Fails with exit code 2 if a link between the two datacenters is broken or untested. The error
+/// names the broken links or, if there are none, the untested ones.
 fn require_working_links(tests: &[LinkTest]) -> Result<(), Failure> {
     let (worst_state, title) = match tests.iter().map(|test| test.state).max() {
         Some(state @ LinkState::Broken) => (state, "Broken"),
@@ -214,16 +219,15 @@ fn require_working_links(tests: &[LinkTest]) -> Result<(), Failure> {
     })
 }
 
-/// Formats the results of the connection tests between two datacenters, grouped by direction. Each
-/// kind of test, such as gossip or TLS, gets one line with the worst result among all servers.
+/// Formats the test results, grouped by direction. Each link between the two datacenters, such as
+/// gossip or TLS, gets one line with the worst result among all servers.
 fn format_results(tests: &[LinkTest]) -> String {
     let mut directions = SortedMap::<_, SortedMap<_, Vec<&LinkTest>>>::new();
     for test in tests {
-        // The tests run in both directions between two datacenters. `is_return` is false for the
-        // direction of `tests[0]`, so starting the map's key with it prints that direction first.
-        let is_return = tests.first().is_some_and(|first| first.from != test.from);
+        // `false` sorts before `true`, so the direction of the first test is printed first.
+        let is_reverse_direction = tests.first().is_some_and(|first| first.from != test.from);
         let links = directions
-            .entry((is_return, &test.from, &test.to))
+            .entry((is_reverse_direction, &test.from, &test.to))
             .or_default();
         links.entry(test.link).or_default().push(test);
     }
@@ -240,8 +244,7 @@ fn format_results(tests: &[LinkTest]) -> String {
         .collect()
 }
 
-/// Appends the status line for one aspect of the connection between two datacenters, such as gossip
-/// or TLS. `tests` holds the results of testing that aspect, and the line shows the worst of them.
+/// Appends a line with the worst result among the `tests` of one link, such as gossip or TLS.
 /// Further lines explain any problem.
 fn push_link_lines(lines: &mut Vec<String>, link_name: &str, tests: &[&LinkTest]) {
     // The states are ordered from best to worst: `Unused`, `Ok`, `Untested`, `Broken`.

@@ -3,11 +3,11 @@
 //! agents, and `ca`. That holds the certificate authority and the "plan": the cluster's settings,
 //! which a later run reads in order to add or remove servers and to renew certificates.
 //!
-//! Invariants:
+//! A run loads or creates the plan, applies the flags to it, writes the directories, saves the
+//! plan, and tells the operator what to do next. Invariants:
 //! - The CA's key is never written to an agent's directory.
 //! - In an existing configuration, a later run changes only the gossip key, `retry_join` and
 //!   `bootstrap_expect`.
-//! - The plan (`ca/setup.json`) is written last, so a failed run can be repeated.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -146,19 +146,10 @@ struct FolderWriter<'a> {
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let out = match flags.given("out") {
-        Some(path) if flags.words.is_empty() => Folder(path.into()),
-        _ => {
-            return Err(Failure::with_usage(
-                "setup needs -out, and takes no arguments",
-            ));
-        }
-    };
+    let out = out_folder(flags)?;
     let named_servers = parse_servers(flags, "servers")?;
     let valid_for = valid_for(flags, SERVER_VALID_DAYS_DEFAULT)?;
 
-    // `plan` holds the cluster's settings, such as its servers and gossip key. Load it from an
-    // earlier run of `setup`, or create it, and then apply the flags to it.
     let earlier = earlier_plan(&out, flags)?;
     let is_first_run = earlier.is_none();
     let mut plan = match earlier {
@@ -173,15 +164,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_key_changed = change_gossip_key(&out, &mut plan, flags)?;
     let has_new_key = is_key_changed && !is_first_run;
 
-    // Write the agents' configuration directories first, and save the cluster's settings (`plan`)
-    // last. If this run fails halfway, the saved settings are still the old ones. The next run then
-    // finds the same changes to make, and completes them.
     let ca = authority(&out, is_first_run)?;
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
-    let mut lowered_bootstrap_expect = None;
-    if !removed.is_empty() && lower_bootstrap_expect(&out, &plan)? {
-        lowered_bootstrap_expect = Some(plan.servers.len());
-    }
+    let is_lowered = !removed.is_empty() && lower_bootstrap_expect(&out, &plan)?;
+    let lowered_bootstrap_expect = is_lowered.then_some(plan.servers.len());
     let mut writer = FolderWriter {
         out: &out,
         plan: &plan,
@@ -193,20 +179,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         first_tokens: management_token.map(|token| plan.first_tokens(token)),
         changes: Vec::new(),
     };
-    for server in &plan.servers {
-        let is_added = !earlier_servers.contains(server);
-        writer.write_server(server, is_added)?;
-    }
-    writer.write_clients()?;
+    writer.write_all(&earlier_servers)?;
     let changes = writer.changes;
+    // The settings are saved last. If this run fails halfway, the next one still reads the old
+    // settings, finds the same changes to make, and completes them.
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
 
-    // Tell the operator what has changed, and what to do next.
     if has_new_key {
         console.line("All directories have the new gossip key.");
     }
-    // If `changes` is empty, `summary` prints "Nothing to do". That would be wrong if the gossip
-    // key or the primary datacenter has changed, so the summary is skipped in those cases.
+    // Without changed directories, `summary` says "Nothing to do". That would be wrong if the
+    // gossip key or the primary datacenter has changed.
     let has_other_changes = has_new_key || primary_change.is_some();
     if !changes.is_empty() || !has_other_changes {
         console.print(&summary(
@@ -225,11 +208,31 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
+fn out_folder(flags: &Parsed) -> Result<Folder, Failure> {
+    match flags.given("out") {
+        Some(path) if flags.words.is_empty() => Ok(Folder(path.into())),
+        _ => Err(Failure::with_usage(
+            "setup needs -out, and takes no arguments",
+        )),
+    }
+}
+
 impl FolderWriter<'_> {
+    /// Creates or updates each agent directory. `earlier_servers` were in the cluster when `setup`
+    /// last ran.
+    fn write_all(&mut self, earlier_servers: &[String]) -> Result<(), Failure> {
+        let plan = self.plan;
+        for server in &plan.servers {
+            let is_added = !earlier_servers.contains(server);
+            self.write_server(server, is_added)?;
+        }
+        self.write_clients()
+    }
+
     /// Creates or updates a server's configuration directory. `is_added` is true if the server was
     /// not in the cluster when `setup` last ran.
     fn write_server(&mut self, server: &str, is_added: bool) -> Result<(), Failure> {
-        let folder = Folder(self.out.0.join(server_folder(server)));
+        let folder = self.out.subfolder(&server_folder(server));
         let is_new = self.is_first_run || is_added || folder.read(CONFIG)?.is_none();
         let needs_certificate = is_new || !folder.has_ca(self.ca) || folder.needs_certificate()?;
         if needs_certificate {
@@ -245,7 +248,7 @@ impl FolderWriter<'_> {
         } else if needs_certificate {
             self.record(&folder, Change::Renewed, server);
         }
-        self.update_joins(&folder, server)
+        self.update_retry_join(&folder, server)
     }
 
     fn write_certificate(&self, folder: &Folder, server: &str) -> Result<(), Failure> {
@@ -263,7 +266,7 @@ impl FolderWriter<'_> {
     /// Creates or updates the directory that all client agents share.
     fn write_clients(&mut self) -> Result<(), Failure> {
         let destination = "every other machine";
-        let folder = Folder(self.out.0.join(CLIENTS));
+        let folder = self.out.subfolder(CLIENTS);
         let is_new = self.is_first_run || folder.read(CONFIG)?.is_none();
         let is_ca_renewed = folder.update_ca(self.ca)?;
         if is_new {
@@ -272,12 +275,12 @@ impl FolderWriter<'_> {
         } else if is_ca_renewed {
             self.record(&folder, Change::Renewed, destination);
         }
-        self.update_joins(&folder, destination)
+        self.update_retry_join(&folder, destination)
     }
 
     /// Adds the new servers to `retry_join`, and drops the removed ones. Addresses that the
     /// operator has added by hand are kept.
-    fn update_joins(&mut self, folder: &Folder, destination: &str) -> Result<(), Failure> {
+    fn update_retry_join(&mut self, folder: &Folder, destination: &str) -> Result<(), Failure> {
         let Some(config) = folder.read(CONFIG)? else {
             return Ok(());
         };
@@ -318,7 +321,7 @@ impl FolderWriter<'_> {
 fn lower_bootstrap_expect(out: &Folder, plan: &ClusterPlan) -> Result<bool, Failure> {
     let mut has_changed = false;
     for server in &plan.servers {
-        let folder = Folder(out.0.join(server_folder(server)));
+        let folder = out.subfolder(&server_folder(server));
         let Some(config) = folder.read(CONFIG)? else {
             continue;
         };
@@ -387,7 +390,9 @@ fn change_servers(
             .filter(|server| !existing.contains(server)),
     );
     plan.servers.retain(|server| !removed.contains(server));
-    if !removed.is_empty() && existing.iter().all(|server| removed.contains(server)) {
+    let removes_all_data =
+        !removed.is_empty() && existing.iter().all(|server| removed.contains(server));
+    if removes_all_data {
         return Err(Failure::text(
             "-remove would leave no server that has the data: add one with -servers, start it, \
              and remove the others in a second run",
@@ -416,13 +421,12 @@ fn change_gossip_key(
     }
     let server_folders = plan.servers.iter().map(|server| server_folder(server));
     for name in server_folders.chain([CLIENTS.to_owned()]) {
-        let folder = Folder(out.0.join(name));
+        let folder = out.subfolder(&name);
         let Some(config) = folder.read(CONFIG)? else {
             continue;
         };
-        // Replace the old gossip key in this configuration file with the new one. Take the old key
-        // from the file's `encrypt` setting, because somebody may have edited it by hand. Fall back
-        // to `plan.gossip_key` if the file has none.
+        // Prefer the old gossip key from the file to the one in the saved settings, because
+        // somebody may have edited the file by hand.
         let old_key = match find_setting::<String>(&config, "encrypt") {
             Some((_, old_key)) if !old_key.is_empty() => old_key,
             _ => plan.gossip_key.clone(),
@@ -517,9 +521,8 @@ fn parse_servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
 /// or `None` if `setup` has not run there before.
 fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Failure> {
     let Some(plan) = out.plan()? else {
-        // The saved settings are missing. If `out` still has configuration from an earlier run,
-        // fail. Treating this as a first run would generate a new CA for a cluster that is already
-        // running.
+        // Treating a directory that has lost its saved settings as a first run would generate a new
+        // CA for a cluster that is already running.
         if out.0.join(CLIENTS).join(CONFIG).exists() {
             return Err(Failure::text(format!(
                 "{} contains directories from an earlier run, but not {PLAN}: restore that file",
@@ -643,6 +646,10 @@ fn expires_soon(pem: &str) -> bool {
 pub(super) struct Folder(pub PathBuf);
 
 impl Folder {
+    fn subfolder(&self, name: &str) -> Folder {
+        Folder(self.0.join(name))
+    }
+
     /// Reads the file `name` in this directory. Returns `None` if it does not exist.
     pub fn read(&self, name: &str) -> Result<Option<String>, Failure> {
         let file = self.0.join(name);

@@ -9,8 +9,9 @@ use tribune_state::backup::tokens::NEW_NODE_POLICY;
 use uuid::Uuid;
 
 pub(super) const CONFIG: &str = "agent.hcl";
-/// The secrets are in a subdirectory, because an agent warns about unknown files next to its
-/// configuration.
+
+// The secrets are in a subdirectory, because an agent warns about unknown files next to its
+// configuration.
 pub(super) const CA: &str = "secrets/ca.pem";
 pub(super) const CERTIFICATE: &str = "secrets/server.pem";
 pub(super) const KEY: &str = "secrets/server-key.pem";

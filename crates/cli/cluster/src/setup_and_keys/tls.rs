@@ -137,6 +137,9 @@ with the first free number.
     ..Command::LOCAL
 };
 
+/// The name of every CA that Tribune creates starts with this, unless `-common-name` is given.
+pub(super) const CA_NAME: &str = "Tribune Agent CA";
+
 const CA_DAYS_DEFAULT: u64 = 1825;
 const CERTIFICATE_DAYS_DEFAULT: u64 = 365;
 
@@ -196,13 +199,8 @@ fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failu
     }
     add_alternative_names(&mut spec, flags)?;
 
-    // `#DOMAIN#` in these flags stands for the domain.
-    let ca_file = flags
-        .text_or("ca", "#DOMAIN#-agent-ca.pem")
-        .replace("#DOMAIN#", domain);
-    let key_file = flags
-        .text_or("key", "#DOMAIN#-agent-ca-key.pem")
-        .replace("#DOMAIN#", domain);
+    let ca_file = file_flag(flags, "ca", "#DOMAIN#-agent-ca.pem", domain);
+    let key_file = file_flag(flags, "key", "#DOMAIN#-agent-ca-key.pem", domain);
     let authority = Authority::load(&read(&ca_file, "CA")?, &read(&key_file, "CA key")?);
     let pair = authority
         .and_then(|authority| authority.create(&spec))
@@ -213,6 +211,11 @@ fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failu
     console.line(&format!("==> Using {ca_file} and {key_file}"));
     let stem = first_free_stem(&format!("{datacenter}-{kind}-{domain}"));
     save(console, &stem, &pair)
+}
+
+/// Returns the file name that `flag` gives, in which `#DOMAIN#` stands for `domain`.
+fn file_flag(flags: &Parsed, flag: &str, default: &str, domain: &str) -> String {
+    flags.text_or(flag, default).replace("#DOMAIN#", domain)
 }
 
 /// Returns `server`, `client` or `cli`. Fails unless exactly one of these flags is set.
@@ -395,6 +398,3 @@ fn write_pair(pair: &PemPair, certificate_path: &Path, key_path: &Path) -> io::R
     }
     Ok(())
 }
-
-/// The name of every CA that Tribune creates starts with this, unless `-common-name` is given.
-pub(super) const CA_NAME: &str = "Tribune Agent CA";

@@ -1,4 +1,7 @@
 //! `snapshot restore`: restores all data, only access control, or only the keys with a prefix.
+//!
+//! A restore uploads the file, and prints the server's report. A dry run first checks the file
+//! locally, and then asks the cluster what a restore would change.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -52,6 +55,9 @@ asks for confirmation on a terminal.
     ..Command::FOR_SERVERS
 };
 
+/// Begins the warning of a dry run that could not ask the cluster.
+const NOT_CHECKED: &str = "Permissions and tokens were not checked";
+
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut file = super::open(flags)?;
     let prefix = super::prefix(flags);
@@ -82,15 +88,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // Clear the line that showed the progress.
     console.progress("");
     let report = report.map_err(|why| Failure::text(format!("Error restoring snapshot: {why}")))?;
-    match prefix {
-        Some(prefix) => console.line(&format!("Restored the keys that begin with {prefix:?}")),
-        None if only_acl => console.line("Restored the tokens, policies, roles and auth methods"),
-        None => console.line("Restored snapshot"),
-    }
-    console.eprint(&held_locks_text(&report));
-    if report.is_from_consul && prefix.is_none() {
-        console.print(&contents_text(&report));
-    }
+    print_outcome(console, &report, prefix, only_acl);
     // Everything below is printed to standard error, because scripts parse standard output. When
     // the program is invoked as `consul`, it prints only the warnings that the operator must act
     // on.
@@ -114,6 +112,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.error(&format!("Warning: {STANDBY_WARNING}"));
     }
     Ok(())
+}
+
+/// Prints what was restored, and what was left as it is.
+fn print_outcome(
+    console: &mut Console,
+    report: &RestoreReport,
+    prefix: Option<&str>,
+    only_acl: bool,
+) {
+    match prefix {
+        Some(prefix) => console.line(&format!("Restored the keys that begin with {prefix:?}")),
+        None if only_acl => console.line("Restored the tokens, policies, roles and auth methods"),
+        None => console.line("Restored snapshot"),
+    }
+    console.eprint(&held_locks_text(report));
+    if report.is_from_consul && prefix.is_none() {
+        console.print(&contents_text(report));
+    }
 }
 
 /// Validates the flag `-only`, and returns true if it limits the restore to access control.
@@ -233,8 +249,6 @@ fn compare_with_cluster(
     Ok(())
 }
 
-const NOT_CHECKED: &str = "Permissions and tokens were not checked";
-
 /// Asks the cluster what a restore would do, and prints the answer.
 ///
 /// If the agent is unreachable or too old to answer, this prints a warning and returns `None`. That
@@ -291,11 +305,10 @@ fn warn_of_copies(
     let Some(changes) = &report.tokens else {
         return Ok(());
     };
-    // This function warns that ACL tokens removed by the restore still work in the datacenters that
-    // replicate them. There is nothing to warn about if no token is removed. Nor is there in a
-    // secondary datacenter (`copied_from` is set), because tokens are replicated only from the
-    // primary.
-    if changes.removed.is_empty() || changes.copied_from.is_some() {
+    // Tokens are replicated only from the primary datacenter, so a restore in a secondary one needs
+    // no warning.
+    let is_secondary = changes.copied_from.is_some();
+    if changes.removed.is_empty() || is_secondary {
         return Ok(());
     }
     let client = console.client(flags)?;

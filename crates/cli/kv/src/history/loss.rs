@@ -1,5 +1,8 @@
 //! Finds out whether new global limits on the history of keys would delete old versions of keys
 //! that exist now. The limits are the number of changes per key, their age, and their total size.
+//!
+//! `of_new_limits` first compares the new limits with the current ones. If that does not decide the
+//! question, `search_history` reads the history page by page, newest first.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -15,9 +18,8 @@ use tribune_client::raw;
 
 use crate::requests::{KV, Requests, decode};
 
-/// The command warns the user if a new limit on the age of the KV history would delete old values.
-/// It looks this far into the future, so that it also warns about values that would be deleted a
-/// moment later.
+/// A version that a new age limit would delete within this time counts as lost already, so that the
+/// user is also warned of it.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// The most entries of key history that the servers return in one response.
 const PAGE_VERSIONS: usize = PUSH_KEYS_MAX;
@@ -59,24 +61,27 @@ impl NewLimits {
 }
 
 /// Checks whether the history limits in `flags` would delete old values of keys. Returns `None` if
-/// they would not, and otherwise whether the loss is certain or only possible. `old` has the
-/// current limits for all keys, and `rules` has the limits of every prefix.
+/// they would not, and otherwise whether the loss is certain or only possible. `current` has the
+/// present limits for all keys, and `rules` has the limits of every prefix.
 pub(crate) fn of_new_limits(
     requests: &Requests,
     flags: &Parsed,
-    old: &HistoryLimits,
+    current: &HistoryLimits,
     rules: &[HistoryLimits],
 ) -> Option<Loss> {
     let new = NewLimits::of(flags);
-    if new.bytes.is_some_and(|bytes| bytes < old.used_bytes) {
+    if new.bytes.is_some_and(|bytes| bytes < current.used_bytes) {
         return Some(Loss::Certain);
     }
     // Only limits that are lower than the current ones can delete anything.
-    let changes_max = new.changes.filter(|changes| *changes < old.history.into());
+    let changes_max = new
+        .changes
+        .filter(|changes| *changes < current.history.into());
     let age_max = new.age.filter(|age| {
-        old.age
+        current
+            .age
             .parse()
-            .is_ok_and(|old: GoDuration| *age < old.to_std())
+            .is_ok_and(|current_age: GoDuration| *age < current_age.to_std())
     });
     // A prefix with its own history limits is exempt from the global limits on the number and the
     // age of a key's old values.
@@ -86,7 +91,7 @@ pub(crate) fn of_new_limits(
         .collect();
     let exempt_bytes: u64 = prefix_rules.iter().map(|rule| rule.used_bytes).sum();
     let is_stricter = changes_max.is_some() || age_max.is_some();
-    let has_affected_versions = old.used_bytes > exempt_bytes;
+    let has_affected_versions = current.used_bytes > exempt_bytes;
     if !is_stricter || !has_affected_versions {
         return None;
     }
@@ -108,13 +113,8 @@ fn search_history(
     let oldest_kept = age_max.map(|age| soon.saturating_sub(age));
     let mut changes_by_key = BTreeMap::<String, u64>::new();
     let would_be_deleted = |version: KeyVersion| {
-        // The user wants to change how many changes the KV history keeps per key, and for how long.
-        // This closure returns true if those limits would delete `version`, an old version of a
-        // key.
-        //
-        // The limits count and expire the recorded writes. A version without a timestamp has no
-        // recorded write of its own: it is only the "before" value in the record of the next write.
-        // That record is tested in its own call to this closure, so skip this version.
+        // The history limits apply to recorded writes. A version without a timestamp is only the
+        // "before" value in the record of the next write, which is tested separately.
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
             return false;
         };
@@ -134,10 +134,8 @@ fn search_history(
     let has_seen_versions = !changes_by_key.is_empty();
     match found {
         Some(true) => Some(Loss::Certain),
-        // We have searched the KV history, and found no old version that the user's new limits
-        // would delete. Trust that result only if the search saw at least one version. If it saw
-        // none, this command may be running without an ACL token. The servers then hide the keys
-        // without saying so.
+        // Finding nothing is trustworthy only if the search saw at least one version. Without an
+        // ACL token, the servers may hide the keys without saying so.
         Some(false) if has_seen_versions => None,
         _ => Some(Loss::Possible),
     }
@@ -171,21 +169,19 @@ fn has_version(
             }
             return Some(false);
         }
-        let first_index = versions.first()?.index;
-        let last_index = versions.last()?.index;
-        if first_index == last_index {
-            // We are reading the KV history in pages, newest first, and can only ask for the
-            // versions before a given index. Here a single write has changed so many keys that its
-            // versions fill the whole page. They all share one index, so we cannot ask for those
-            // that did not fit. Note that we may have missed some, and continue with older writes.
+        let newest_index = versions.first()?.index;
+        let oldest_index = versions.last()?.index;
+        if newest_index == oldest_index {
+            // A single write fills the whole page. Its versions share one index, so we cannot ask
+            // for those that did not fit, and have to continue with older writes.
             may_have_skipped = true;
-            before = last_index;
+            before = oldest_index;
         } else {
             // One write can change several keys, whose versions then share an index. The page may
-            // contain only some of the versions at `last_index`, so drop them here and read them
+            // contain only some of the versions at `oldest_index`, so drop them here and read them
             // all with the next page.
-            versions.retain(|version| version.index != last_index);
-            before = last_index + 1;
+            versions.retain(|version| version.index != oldest_index);
+            before = oldest_index + 1;
         }
         if versions.into_iter().any(&mut matches) {
             return Some(true);

@@ -1,5 +1,7 @@
-//! Reads the history of keys, and writes notes about what a diff does not show: that the history
-//! has dropped the middle of a burst of changes, or that the last change was an undo.
+//! Reads the history of keys, and writes notes about what a diff does not show:
+//! - The last change was an undo. Another `kv undo` would only revert it, although the user
+//!   probably wants an older state. `undo_note` suggests an index for that.
+//! - The history has dropped the middle of a *burst*: many changes to a key in quick succession.
 //!
 //! Versions are listed newest first. Reading the keys at a change's index shows them with that
 //! change, and at the index minus one without it. A version has no `time` if the history has
@@ -18,12 +20,10 @@ use crate::requests::{KV, Params, Requests};
 /// When a key changes many times in quick succession (a burst), the history keeps the first change
 /// and this many of the last ones. It drops those in between.
 const BURST_KEPT: usize = 5;
-/// How many of the newest history entries are read in order to add warnings to a command's output.
-/// The command warns if the history has gaps, or if the user is about to undo an earlier `kv undo`.
+/// How many of the newest history entries are searched for gaps and for an earlier `kv undo`.
 const RECENT_MAX: usize = 100;
-/// If a user runs `kv undo` twice, the second undo only reverts the first. `further_back` then
-/// searches the history for an older state of the keys, to suggest that the user restores that one
-/// instead. It gives up after this many changes.
+/// How many changes `further_back` examines in search of an older state of the keys that it can
+/// suggest for `kv undo -index`.
 const STEPS_BACK_MAX: usize = 16;
 
 /// The history of a key or a prefix.
@@ -63,22 +63,16 @@ impl KeyHistory<'_> {
         let (what, restored_index) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
-            // The newest change was a `kv undo` without `-index`, which reverts the change before
-            // it. Undoing once more would only bring that change back, so we want to suggest an
-            // index that goes further into the past. For that, find the state that the undo
-            // restored, which is the one just before the reverted change.
+            // A `kv undo` without `-index` restores the state just before the preceding change.
             ("was an undo", self.index_before_change(last.index - 1))
         } else if last.reason.is_empty() {
             // `kv undo` always records a reason, so a change without one is not an undo.
             return None;
         } else {
-            // `kv undo` normally records a standard reason, by which the branches above recognize
-            // an undo. The newest change has a different reason. It may still be an undo, because
-            // the user can replace the standard reason with `kv undo -reason`.
-            //
-            // To find out, pick a key that the change wrote, and test whether the key went back to
-            // an earlier value. Do not pick a deleted key: every key was absent once, so a deletion
-            // would always look like an undo.
+            // `kv undo -reason` replaces the standard reason, so this may still be an undo. Test
+            // whether a key that the change wrote went back to an earlier value. A deleted key
+            // would not do: every key was absent once, so a deletion would always look like an
+            // undo.
             let written = versions
                 .iter()
                 .take_while(|version| version.index == last.index)
@@ -97,21 +91,14 @@ impl KeyHistory<'_> {
         ))
     }
 
-    /// Helps a user who runs `kv undo` twice in a row. The second undo only reverts the first,
-    /// although the user probably wanted to reach an older state of the keys. This function finds
-    /// an index before `index` that the user can pass to `kv undo -index` instead.
-    ///
-    /// `undo_index` is the index of the first undo. We skip every index at which the keys had the
-    /// same values as just before or just after that undo, because the user has already seen those
-    /// two states.
+    /// Finds an index before `index` to suggest for `kv undo -index`, for a user who has already
+    /// made the undo at `undo_index`. It skips the indexes at which the keys had the same values as
+    /// just before or just after that undo, because the user has seen those two states.
     fn further_back(&self, index: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
-            // This closure returns true if the keys at index `from` differ from those at index
-            // `to`. It is used to avoid suggesting an index for `kv undo -index` that would restore
-            // nothing new. If the request for the diff fails, assume that the keys differ.
-            // Otherwise failing requests would rule out every index, and the user would get no
-            // suggestion.
+            // If the diff cannot be read, assume that the keys differ. Otherwise failing requests
+            // would rule out every index, and the user would get no suggestion.
             changes.map_or(true, |changes| !changes.is_empty())
         };
         let before_undo = undo_index - 1;
@@ -135,14 +122,11 @@ impl KeyHistory<'_> {
             .map(|change| change.index - 1)
     }
 
-    /// Checks whether the newest change has put all keys that the command covers back into an
-    /// earlier state, as an undo does. If so, returns the index of that earlier state.
+    /// Returns the index of the earlier state into which the newest change has put all keys back,
+    /// as an undo does. Returns `None` if there is no such state, or if the history cannot be read.
     ///
-    /// `key` must be one of the keys that the newest change wrote. We search its history for an
-    /// older version that equals its current one. Then we compare the state of all keys at that
-    /// time with their current state.
-    ///
-    /// Returns `None` if any key differs, or if the history cannot be read.
+    /// `key` must be one of the keys that the newest change wrote. Its history provides the
+    /// candidate: the last time that it had its current value.
     fn restored_index(&self, key: &str) -> Option<u64> {
         let only_this_key = vec![("recurse", "false".to_owned())];
         let key_history = KeyHistory {
@@ -161,11 +145,8 @@ impl KeyHistory<'_> {
         // The versions are sorted newest first, so each one has replaced the next in the list.
         let mut replacements = versions.iter().zip(versions.iter().skip(1));
         let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
-        // We want to know whether the newest change was an undo, which puts all keys back into an
-        // earlier state. We have found that `key` had its current value once before, until the
-        // write `replacement` changed it. So an undo may have restored the state just before that
-        // write. Compare all keys in that state with their current values, and return the state's
-        // index if nothing differs.
+        // `key` had its current value until the write `replacement`, so an undo may have restored
+        // the state just before that write.
         let index = replacement.index - 1;
         let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
         differences.is_empty().then_some(index)
@@ -183,23 +164,19 @@ impl KeyHistory<'_> {
     }
 }
 
-/// Each change in the KV history has a text that gives its reason. By default, `kv undo -index=N`
-/// puts `N` into that text. Returns `N`, or `None` if `reason` is some other text.
+/// Returns `N` if `reason` is the text that `kv undo -index=N` records by default.
 fn index_in_undo_reason(reason: &str) -> Option<u64> {
     reason.strip_prefix(UNDO_TO_INDEX_REASON)?.parse().ok()
 }
 
-/// When a key is written many times in quick succession (a burst), the servers keep only the first
-/// write and the last few in the key's history. If `version` comes right after the dropped writes,
-/// this returns the version of the same key that comes right before them. Otherwise it returns
-/// `None`.
+/// If `version` marks a gap of dropped writes in its key's history, returns the version of that key
+/// right before the gap.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    // We are looking for a gap of dropped writes in a key's history. The record of each write
-    // includes the value that it overwrote. So the last dropped write still shows up as a version,
-    // but without a timestamp. A version that has a timestamp therefore does not mark a gap.
+    // Only a version without a timestamp marks a gap. It is the last dropped write, which still
+    // shows up because the record of the next write includes the value that it overwrote.
     if version.time.is_some() {
         return None;
     }
@@ -208,13 +185,8 @@ pub(super) fn burst_start<'a>(
         .find(|other| other.index < version.index && other.key == version.key)
 }
 
-/// Returns warnings to print with a diff of keys, one for each place where the history lacks some
-/// values of a key. That happens when a key is written many times in quick succession (a burst),
-/// because only the first and the last few of those writes are kept.
-///
-/// Only the bursts that affect the diff are reported. `from` is the index at which the diff starts.
-/// If it is `None`, the diff shows only the newest write, so only a burst that includes that write
-/// is reported.
+/// Returns a warning for each gap of dropped writes that affects a diff of keys. `from` is the
+/// index at which the diff starts, or `None` if the diff shows only the newest write.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
     // `versions` is sorted newest first. For each key, this collects the indexes of the versions
@@ -227,14 +199,9 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
         let is_in_diff = match from {
             Some(from) => version.index > from,
             None => {
-                // When a key is written many times in quick succession (a burst), its history drops
-                // all but the first write and the last `BURST_KEPT`. This loop goes through the
-                // history, newest first, to warn about such gaps. Decide whether a gap at the
-                // current entry, `version`, would matter to the user.
-                //
-                // Without a start index, the command shows only the newest write, so only a burst
-                // that ends with that write matters. The gap of that burst is in the same key as
-                // the newest write, and at most `BURST_KEPT` versions before it.
+                // The diff shows only the newest write, so only a burst of changes that ends with
+                // that write matters. Its gap is in the same key, at most `BURST_KEPT` versions
+                // earlier.
                 newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
             }
         };

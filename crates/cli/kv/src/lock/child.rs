@@ -43,9 +43,8 @@ pub(super) struct Job {
     pid: i32,
     /// The program and the processes that it has started.
     processes: Processes,
-    /// The program that runs under the lock may start processes that detach themselves, as daemons
-    /// do. On Linux, this process adopts them when their parents exit. This field is used to find
-    /// them among our descendants, so that they can be stopped too.
+    /// Finds the program's processes that have detached themselves, as daemons do, so that they can
+    /// be stopped too. On Linux, this process adopts them when their parents exit.
     adoption: Adoption,
     /// A helper process that kills the child program if this process can no longer renew the lock,
     /// because it was paused or killed.
@@ -155,9 +154,7 @@ pub(super) async fn run(
     let mut reaping = pin!(adoption.reap_orphans(pid));
     let mut lost = pin!(lost);
     let mut is_lost = false;
-    // The time at which to send SIGKILL to the child program, or `None` if that is not planned. It
-    // is set when we ask the program to stop, either because we have received SIGINT or SIGTERM, or
-    // because we have lost the lock.
+    // When to send SIGKILL to the program. It is set once the program has been asked to stop.
     let mut kill_at = None;
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
@@ -198,16 +195,24 @@ pub(super) async fn run(
     if let Some(watchdog) = watchdog {
         watchdog.dismiss();
     }
-    let end = match status {
-        _ if is_lost => ProgramEnd::LockLost,
+    let end = if is_lost {
+        ProgramEnd::LockLost
+    } else {
+        end_from_status(status, &deadline)
+    };
+    (end, interrupt)
+}
+
+/// Says how the program ended, in the case that this process has not noticed a loss of the lock.
+fn end_from_status(status: io::Result<ExitStatus>, deadline: &dyn Fn() -> Duration) -> ProgramEnd {
+    match status {
         Ok(status) if status.success() => ProgramEnd::Succeeded,
         // The lock's deadline has passed, so the program did not fail by itself. The watchdog
         // process killed it while this process was suspended and could not renew the lock.
         _ if since_boot() >= deadline() => ProgramEnd::LockLost,
         Ok(status) => ProgramEnd::Failed(format!("Error running handler: {}", status_text(status))),
         Err(error) => ProgramEnd::Failed(format!("Error running handler: {}", io_text(&error))),
-    };
-    (end, interrupt)
+    }
 }
 
 async fn sleep_until_or_forever(wake_at: Option<Instant>) {
@@ -232,10 +237,8 @@ async fn wait_for_end(
 ) -> (io::Result<ExitStatus>, Option<Interrupt>) {
     let status = child.wait().await;
     if processes.shares_interrupts() {
-        // A Ctrl-C signals both the child program and this process, but we may see the program exit
-        // before we see our own SIGINT. Pause briefly, so that our signal is handled first. That
-        // sets `was_signalled`, which makes us wait below for the processes that the program has
-        // started.
+        // We may see the program exit before we see our own SIGINT from the same Ctrl-C. Pause
+        // briefly, so that `run` handles that signal first and sets `was_signalled`.
         sleep(POLL_INTERVAL).await;
     }
     let interrupt_to_pass_on = status
@@ -245,20 +248,15 @@ async fn wait_for_end(
     let got_unseen_interrupt = status
         .as_ref()
         .is_ok_and(|status| processes.was_interrupted(*status));
-    // When this process receives a Ctrl-C, it gives the child program's processes `STOP_TIME_MAX`
-    // to end, and then kills them. But if the program is in the terminal's foreground, only the
-    // program receives the Ctrl-C, and we infer it from the exit status. Apply the same time limit
-    // in that case, to any processes that the program has left behind.
+    // A Ctrl-C that only the program received gets the same time limit as one that this process
+    // receives: the processes that the program has left behind are killed after `STOP_TIME_MAX`.
     if got_unseen_interrupt && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
         was_signalled.set(true);
         processes.send(Signal::KILL);
     }
-    // The child program has exited. If it was sent a signal, the processes that it has started may
-    // still be cleaning up, so wait for them too.
-    //
-    // Also wait if the program may have been the terminal's foreground job. The terminal sends
-    // Ctrl-C only to that job, so the program may have received a signal that we know nothing
-    // about.
+    // After a signal, the processes that the program has started may still be cleaning up, so wait
+    // for them too. A program in the terminal's foreground may have received a Ctrl-C that we know
+    // nothing about.
     if was_signalled.get() || processes.hides_interrupts() {
         processes.ended().await;
     }

@@ -173,16 +173,13 @@ async fn hold_and_run(
     request: &LockRequest,
     words: &[String],
 ) -> Result<(), Failure> {
-    let setup = match request.holders_max {
-        1 => format!("lock at path: {}", request.key),
-        limit => format!("semaphore (limit {limit}) at prefix: {}", flags.words[0]),
-    };
+    let setup = describe_lock(request, flags);
     log_step(console, flags, &format!("Setting up {setup}"));
     log_step(console, flags, "Attempting lock acquisition");
     let mut signals = Signals::listen()?;
     let acquired = request.acquire(&mut signals).await;
-    let is_held = matches!(acquired, Ok(Some(_)));
-    if !is_held {
+    let has_given_up = !matches!(acquired, Ok(Some(_)));
+    if has_given_up {
         tokio::time::sleep(CLEANUP_TIME).await;
     }
     let holding = acquired
@@ -214,16 +211,14 @@ async fn hold_and_run(
     let released = request.release(holding).await;
     match release_message(released, &end) {
         Ok(text) => log_step(console, flags, &text),
-        // The user has killed the child program with a Ctrl-C that only the program received. Print
-        // the error instead of returning, so that we still forward the signal below. Otherwise a
-        // script that runs this command would keep going.
+        // Print the error instead of returning it, so that the user's Ctrl-C is still passed on
+        // below.
         Err(why) if interrupt.is_some() => console.error(&why),
         Err(why) => return Err(Failure::text(why)),
     }
     if let Some(interrupt) = interrupt {
-        // The child program was ended by a key such as Ctrl-C, whose signal only the child
-        // received. Send that signal to our own process group too, so that a script that runs this
-        // command also stops. This call does not return.
+        // Only the program received the signal of a key such as Ctrl-C. Send it to our own process
+        // group too, so that a script that runs this command also stops. This call does not return.
         interrupt.pass_on();
     }
     let has_failed = end != ProgramEnd::Succeeded && flags.bool("child-exit-code");
@@ -231,6 +226,14 @@ async fn hold_and_run(
         Err(Failure::code(EXIT_CHILD_FAILED))
     } else {
         Ok(())
+    }
+}
+
+/// Names the lock or the semaphore for the output of `-verbose`.
+fn describe_lock(request: &LockRequest, flags: &Parsed) -> String {
+    match request.holders_max {
+        1 => format!("lock at path: {}", request.key),
+        limit => format!("semaphore (limit {limit}) at prefix: {}", flags.words[0]),
     }
 }
 
@@ -263,9 +266,8 @@ impl LockRequest {
         let mut evicted = EvictedHolders::default();
         let holding = tokio::select! {
             biased;
-            // If someone deletes the lock's key, the current holder loses the lock, but may still
-            // be running its program. `follow` watches the key and remembers any such holder, so
-            // that we can wait below until its program has stopped. `follow` never returns.
+            // While we compete, `follow` remembers each holder whose key is deleted, so that we can
+            // wait below until its program has stopped.
             never = evicted.follow(self) => match never {},
             holding = self.compete(signals) => holding?,
         };

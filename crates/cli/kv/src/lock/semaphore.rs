@@ -57,7 +57,7 @@ struct Semaphore {
     modify_index: u64,
     /// The index of the response, for the next blocking query.
     #[serde(skip)]
-    index: u64,
+    response_index: u64,
 }
 
 impl Semaphore {
@@ -103,8 +103,13 @@ impl Semaphore {
             .keys()
             .filter(|holder| !semaphore.contenders.contains(*holder));
         semaphore.vanished = without_key.cloned().collect();
-        semaphore.index = answer.meta.index;
+        semaphore.response_index = answer.meta.index;
         Ok(semaphore)
+    }
+
+    /// Returns true if the key `.lock` existed when the semaphore was read.
+    fn has_key(&self) -> bool {
+        self.modify_index != 0
     }
 
     fn is_held_by(&self, session: &str) -> bool {
@@ -122,9 +127,8 @@ impl Semaphore {
     /// Until then, it could still be running the program that the semaphore protects.
     async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
-            // Do not free a holder's semaphore slot while its session exists, because its program
-            // may still be running. The lock-delay check below does not cover this case: if someone
-            // deleted the holder's key by hand, no lock-delay applies.
+            // A holder whose session exists may still be running its program. The lock-delay check
+            // below does not cover this case, because deleting a key by hand starts no lock-delay.
             if may_session_be_alive(request, &holder).await {
                 continue;
             }
@@ -145,9 +149,8 @@ impl Semaphore {
             let value = Value::from(to_json(self, Layout::Compact)).flags(SEMAPHORE_FLAGS);
             kv.cas(&request.key, value, self.modify_index)
         };
-        // Requests that read the semaphore time out after `REQUEST_TIME_MAX`, so that they cannot
-        // hang. Do not give this write the same timeout. On servers with slow disks, every attempt
-        // would exceed it.
+        // Unlike a read, this write has no timeout. On servers with slow disks, every attempt would
+        // exceed `REQUEST_TIME_MAX`.
         write.await
     }
 }
@@ -199,7 +202,7 @@ impl Slot {
             loop {
                 match Semaphore::read(request, index, CHANGE_WAIT).await {
                     Ok(semaphore) if semaphore.is_held_by(self.session.id()) => {
-                        index = semaphore.index
+                        index = semaphore.response_index
                     }
                     Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
                     _ => return,
@@ -253,7 +256,7 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
         // must try again. It also sets `index` and `wait` for the next attempt's blocking read.
         let attempt = async {
             let mut semaphore = Semaphore::read(request, index, time_left.min(wait)).await?;
-            index = semaphore.index;
+            index = semaphore.response_index;
             if !semaphore.contenders.contains(session) {
                 return Err(Error::SessionLost(session.to_owned()));
             }
@@ -261,10 +264,8 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
                 // An earlier write was applied, although its response was lost.
                 return Ok(true);
             }
-            // Choose the timeout of the next blocking query for the semaphore. `vanished` lists the
-            // holders that have gone away without releasing their slots. Such a slot becomes free
-            // when the lock-delay of the holder's session ends, which does not wake a blocking
-            // query. So use the long timeout only if there is no such holder.
+            // The slot of a vanished holder becomes free when its session's lock-delay ends. That
+            // does not wake a blocking query, so the next query must return soon.
             wait = if semaphore.vanished.is_empty() {
                 CHANGE_WAIT
             } else {
@@ -301,11 +302,10 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     for _ in 0..LEAVE_ATTEMPTS_MAX {
         let mut semaphore = Semaphore::read(request, READ_AT_ONCE, CHANGE_WAIT).await?;
         if !semaphore.remove(session) {
-            let is_absent = semaphore.modify_index == 0;
-            return Ok(if is_absent {
-                Cleanup::KeyDeleted
-            } else {
+            return Ok(if semaphore.has_key() {
                 Cleanup::KeyInUse
+            } else {
+                Cleanup::KeyDeleted
             });
         }
         // Also remove holders that have died. This fails if our own session has ended, which is
@@ -323,13 +323,11 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     Ok(Cleanup::KeyInUse)
 }
 
-/// Returns true if the lock-delay on `key` has passed. Each holder of the semaphore locks a key of
-/// its own, and `key` belongs to a holder whose session has ended. That holder's program may run
-/// until the lock-delay has passed, so its slot must not be reused sooner.
+/// Returns true if the lock-delay has passed on `key`, the own key of a holder whose session has
+/// ended. It finds out by trying to lock the key, and deletes the key if that works.
 ///
-/// This function finds out by trying to lock the key, and deletes the key if that works. A timer of
-/// our own would not do, because it would start from zero in each run of `tribune lock`. Runs with
-/// a `-timeout` shorter than the delay would then never get the slot.
+/// A timer of our own would start from zero in each run of `tribune lock`. Runs with a `-timeout`
+/// shorter than the delay would then never get the slot.
 async fn has_lock_delay_passed(
     request: &LockRequest,
     key: &str,

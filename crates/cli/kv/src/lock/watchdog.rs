@@ -26,15 +26,15 @@ use tribune_os::process::{Adoption, POLL_INTERVAL, Processes, program};
 /// - the process group of the program that the lock protects
 /// - the time at which to kill that program unless the lock is renewed
 /// - the process id of the `lock` command
-/// - the process ids of any children that the `lock` command already had before it started the
-///   program. They do not belong to the program, so the watchdog must not kill them
+/// - the process ids of any *bystanders*: children that the `lock` command already had before it
+///   started the program. They do not belong to the program, so the watchdog must not kill them
 pub const ARGUMENT: &str = "--lock-watchdog";
 
 // The positions of the command-line arguments that follow `--lock-watchdog`.
 const GROUP_POSITION: usize = 2;
 const DEADLINE_POSITION: usize = 3;
 const LOCK_PROCESS_POSITION: usize = 4;
-const OTHER_CHILDREN_POSITION: usize = 5;
+const BYSTANDERS_POSITION: usize = 5;
 
 /// The time that a program gets to stop after its lock is lost. It must stay below 1.5 s, which is
 /// a tenth of the default lock-delay of 15 s. A holder that cannot reach the servers gives up its
@@ -51,8 +51,7 @@ pub(super) const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// another user's process cannot be killed.
 const KILL_ROUNDS_MAX: usize = 20;
 
-/// A handle to the watchdog, a helper process of the `lock` command. If the command is paused or
-/// killed, it cannot renew its lock, and the watchdog kills the program that runs under the lock.
+/// The `lock` command's handle to its watchdog process.
 pub(super) struct Watchdog {
     process: Child,
     connection: UnixStream,
@@ -60,9 +59,8 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Starts the watchdog, a helper process that kills the program under the lock if the `lock`
-    /// command stops renewing that lock. `group` is the program's process group. `deadline` is the
-    /// time since boot at which the watchdog kills the program, unless it is sent a later deadline.
+    /// Starts the watchdog process. It kills the process group `group` at `deadline`, a time since
+    /// boot, unless it is sent a later deadline.
     pub fn start(
         own_name: &str,
         group: i32,
@@ -128,17 +126,12 @@ pub fn main() -> ExitCode {
     let Some(deadline_ms) = argument(DEADLINE_POSITION) else {
         return ExitCode::FAILURE;
     };
-    let bystanders = (OTHER_CHILDREN_POSITION..usize::MAX)
+    let bystanders = (BYSTANDERS_POSITION..usize::MAX)
         .map_while(argument)
         .collect();
-    // This watchdog was started by the `lock` command, and may have to kill the program that `lock`
-    // runs. That includes any of the program's processes that have detached from it and become
-    // children of `lock`. To find those, we need two things from our command line: the process id
-    // of `lock` (`adopter`), and the children of `lock` that have nothing to do with the program
-    // (`bystanders`).
-    //
-    // Both are optional. After the executable is upgraded, a running `lock` of an older version of
-    // Tribune may start this watchdog without them.
+    // Processes that detach from the program become children of `lock`, and the watchdog must kill
+    // them too. It finds them by the process id of `lock`. That id is optional, because after an
+    // upgrade a running `lock` of an older version may start this watchdog without it.
     let adoption = argument(LOCK_PROCESS_POSITION).map(|adopter| Adoption {
         adopter,
         bystanders,
@@ -157,10 +150,8 @@ fn argument<T: std::str::FromStr>(position: usize) -> Option<T> {
     std::env::args_os().nth(position)?.to_str()?.parse().ok()
 }
 
-/// The main loop of the watchdog process. It kills the program that runs under a lock, in the
-/// process group `group`, when `deadline` passes. The `lock` command postpones the deadline after
-/// each renewal of the lock, by writing a new one to our standard input. If that input is closed,
-/// the command has died, and the program is killed as well.
+/// Kills the process group `group` when `deadline` passes, or when standard input is closed because
+/// the `lock` command has died. Until then, it reads later deadlines from standard input.
 async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -> io::Result<()> {
     // A service manager may send a signal such as SIGTERM to every process of a service. The `lock`
     // command handles it, and the watchdog must survive it. Installing handlers and never reading
@@ -193,13 +184,17 @@ async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -
             Err(_elapsed) => {}
         }
     }
+    kill_all(&processes).await;
+    Ok(())
+}
+
+async fn kill_all(processes: &Processes) {
     for _ in 0..KILL_ROUNDS_MAX {
         processes.send(Signal::KILL);
         if timeout(POLL_INTERVAL, processes.ended()).await.is_ok() {
             break;
         }
     }
-    Ok(())
 }
 
 fn milliseconds(time: Duration) -> u64 {

@@ -2,7 +2,10 @@
 //! reverse.
 //!
 //! A push compares `values` (what the files contain) with `keys` (what the servers store), both by
-//! their name relative to the prefix. It sends the differences as `edits`, in one atomic write.
+//! their name relative to the prefix. The differences are its `edits`. It has the servers validate
+//! them, shows them, asks for confirmation, and sends them in one atomic write. With `-wait`, it
+//! then waits for the nodes that sync the keys to files or programs.
+//!
 //! With `-to` or `-percent` the push is *staged*: the servers roll it out to the nodes in steps.
 
 mod folder;
@@ -152,16 +155,15 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let has_files = !values.is_empty();
     let locked = remove_locked(&mut keys, &mut values, deletes);
     print_left_out(console, "Of a session", locked);
-    let edits = edits(&prefix, &values, &keys, deletes);
+    let edits = needed_edits(&prefix, &values, &keys, deletes);
     if edits.iter().any(|edit| edit.delete) && !flags.bool("all") {
         refuse_sweeping_delete(&prefix, root, has_files)?;
     }
 
     let mut query = push_params(flags);
-    let supports_dry_runs = dry_run(flags, &requests, &prefix, &query, &edits)?;
-    // `cas` makes the write fail if any key below the prefix has changed since we read it. Servers
-    // that support dry runs also support this parameter.
-    if supports_dry_runs {
+    let supports_cas = dry_run(flags, &requests, &prefix, &query, &edits)?;
+    // `cas` makes the write fail if any key below the prefix has changed since we read it.
+    if supports_cas {
         query.push(("cas", read_index.to_string()));
     }
     show_edits(console, &prefix, &edits, &keys);
@@ -175,17 +177,14 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else if !flags.bool("dry-run") {
         let question = format!("Write {}?", count(edits.len(), "key"));
         confirm(console, flags, &question)?;
-        // Normally the write fails if someone else has changed any key below the prefix since we
-        // read the keys, because the diff that the user has confirmed is then outdated.
-        //
-        // With `-yes`, nobody has confirmed a diff. Without `-delete`, we write only the keys for
-        // which there is a local file. If both apply, changes to the remaining keys cannot matter,
-        // and should not make the write fail.
+        // A concurrent change to another key below the prefix normally fails the write, because it
+        // outdates the diff that the user has confirmed. With `-yes` and without `-delete` it
+        // cannot matter: nobody has confirmed a diff, and only keys with a local file are written.
         let tolerates_other_changes = flags.bool("yes") && !deletes;
         let edits_for_all_files = || {
             values
                 .keys()
-                .map(|name| edit(&prefix, name, &values, &keys))
+                .map(|name| edit_for(&prefix, name, &values, &keys))
                 .collect()
         };
         let fallback = tolerates_other_changes.then_some(edits_for_all_files);
@@ -199,7 +198,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     if flags.bool("wait") && !flags.bool("dry-run") {
         wait_for_nodes(console, flags, &requests, &prefix, pushed)?;
-        require_values(&requests, &prefix, values, deletes)?;
+        require_keys_match(&requests, &prefix, values, deletes)?;
     }
     Ok(())
 }
@@ -209,16 +208,14 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn read_values(flags: &Parsed, root: &Path) -> Result<(Files, BTreeSet<String>), Failure> {
     let (files, hidden) =
         folder::read(root).map_err(|why| nothing_written(&escape_message(&why.to_string())))?;
-    // `files_to_values` reports each invalid file on a line of its own, and has already escaped the
-    // control characters in each line. Do not call `escape_message` on this error, because that
-    // would also escape the line breaks.
+    // This error is already escaped. Escaping it again would also escape the line breaks between
+    // the invalid files.
     let values =
         files_to_values(flags, root, files).map_err(|why| nothing_written(&why.to_string()))?;
     Ok((values, hidden))
 }
 
-/// True if the flags ask for a staged rollout, which gives the new KV values to one group of nodes
-/// after another instead of to all at once.
+/// True if the flags ask to give the new values to one group of nodes after another.
 fn is_staged(flags: &Parsed) -> bool {
     flags.text("to").is_some() || flags.text("percent").is_some()
 }
@@ -234,7 +231,7 @@ fn push_params(flags: &Parsed) -> Params {
 
 /// Asks the servers to validate `edits` without writing them, so that the user is not asked to
 /// confirm a write that the servers would refuse. Returns false if the servers are too old to
-/// support dry runs.
+/// support dry runs, and hence the `cas` parameter.
 fn dry_run(
     flags: &Parsed,
     requests: &Requests,
@@ -242,18 +239,16 @@ fn dry_run(
     query: &Params,
     edits: &[KeyEdit],
 ) -> Result<bool, Failure> {
-    // With `-yes`, the real write follows at once and validates the edits anyway. We still need the
-    // dry run, to learn whether the servers support dry runs and hence the `cas` parameter. Send it
-    // with an empty list, to avoid uploading the edits twice.
+    // With `-yes`, the real write follows at once and validates the edits anyway. The dry run then
+    // only probes the servers' version, so it leaves out the edits to avoid uploading them twice.
     let writes_without_prompt = flags.bool("yes") && !flags.bool("dry-run");
     let edits_to_check: &[KeyEdit] = if writes_without_prompt { &[] } else { edits };
     let response = requests.dry_run((PUSH, prefix), query, &json!(edits_to_check))?;
     Ok(response.is_some())
 }
 
-/// Prints that a staged rollout has begun, which gives the new KV values to one group of nodes
-/// after another. With `-wait`, waits for the rollout to end, and then checks that the stored keys
-/// match `values`.
+/// Prints that a staged push has begun. With `-wait`, waits for it to end, and then checks that the
+/// stored keys match `values`.
 fn follow_staged_push(
     console: &mut Console,
     flags: &Parsed,
@@ -277,7 +272,7 @@ fn follow_staged_push(
         let written = None;
         wait_for_nodes(console, flags, requests, prefix, written)?;
     }
-    require_values(requests, prefix, values, flags.bool("delete"))
+    require_keys_match(requests, prefix, values, flags.bool("delete"))
 }
 
 /// Removes the keys that a session has locked from both `keys` and `values`. Returns those among
@@ -344,9 +339,8 @@ fn check_wait(flags: &Parsed) -> Result<(), Failure> {
     applied::timeout(flags).map(drop)
 }
 
-/// Some nodes copy the keys below `prefix` into local files, or pass them to a program. This waits
-/// until all of those nodes have the values from the write `written`. If `written` is `None`, it
-/// waits until they have the newest values.
+/// Waits until the nodes that sync the keys below `prefix` have the values from the write
+/// `written`, or the newest values if it is `None`.
 fn wait_for_nodes(
     console: &mut Console,
     flags: &Parsed,
@@ -419,7 +413,7 @@ fn nothing_written(why: &str) -> Failure {
 ///
 /// We cannot leave this comparison to the servers. `kv push` normally sends them only the files
 /// that have changed, so they do not know the whole directory.
-fn require_values(
+fn require_keys_match(
     requests: &Requests,
     prefix: &str,
     mut values: Files,
@@ -427,7 +421,7 @@ fn require_values(
 ) -> Result<(), Failure> {
     let (mut keys, _index) = read_keys(requests, prefix)?;
     remove_locked(&mut keys, &mut values, deletes);
-    let differing = edits(prefix, &values, &keys, deletes);
+    let differing = needed_edits(prefix, &values, &keys, deletes);
     let Some(KeyEdit { key, .. }) = differing.first() else {
         return Ok(());
     };
@@ -510,7 +504,7 @@ fn insert_new(
 }
 
 /// Returns the edits that make `keys` match `values`.
-fn edits(
+fn needed_edits(
     prefix: &str,
     values: &Files,
     keys: &SortedMap<String, KvPair>,
@@ -525,13 +519,13 @@ fn edits(
     names
         .into_iter()
         .filter(differs)
-        .map(|name| edit(prefix, name, values, keys))
+        .map(|name| edit_for(prefix, name, values, keys))
         .collect()
 }
 
 /// Returns the edit for one name. The edit applies only if the key has not changed since it was
 /// read.
-fn edit(prefix: &str, name: &str, values: &Files, keys: &SortedMap<String, KvPair>) -> KeyEdit {
+fn edit_for(prefix: &str, name: &str, values: &Files, keys: &SortedMap<String, KvPair>) -> KeyEdit {
     let new = values.get(name);
     let old = keys.get(name);
     KeyEdit {
@@ -564,8 +558,7 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         Files::new()
     };
-    // With `-delete`, every local file is a candidate for deletion. It is deleted if the KV store
-    // has no matching key.
+    // With `-delete`, each local file is deleted unless the KV store has a matching key.
     let deletable: BTreeSet<String> = if flags.bool("delete") {
         files.keys().cloned().collect()
     } else {

@@ -41,8 +41,7 @@ carry them out, so they continue without the command that started them.
     ..Command::FOR_SERVERS
 };
 
-/// While the command prints the progress of a `kv push` that reaches the nodes in steps, it gives
-/// up if the servers have not responded for this long.
+/// `follow` gives up on a staged rollout if the servers have not responded for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -88,8 +87,7 @@ fn rollouts_table(rollouts: &[Rollout]) -> String {
     table(&rows)
 }
 
-/// Prints the progress of the staged rollout `id` until it ends. A staged rollout is a `kv push`
-/// that gives the new values to more nodes in each step.
+/// Prints the progress of the staged rollout `id` until it ends.
 pub(super) fn follow(
     console: &mut Console,
     requests: &Requests,
@@ -133,9 +131,8 @@ fn clear_progress(console: &mut Console) {
     console.live("");
 }
 
-/// Returns the number of steps in a staged rollout, which tries new KV values on some nodes before
-/// all clients can see them. `rollout.steps` has one item for each group of nodes that tries the
-/// values. The final step, which publishes the values to everyone, is not in that list.
+/// Returns the number of steps in a staged rollout. `rollout.steps` lacks the final one, which
+/// writes the values to the KV store.
 fn step_count(rollout: &Rollout) -> usize {
     rollout.steps.len() + 1
 }
@@ -158,10 +155,8 @@ fn show_nodes(console: &mut Console, requests: &Requests, rollout: &Rollout) {
     if !console.is_terminal() {
         return;
     }
-    // We want to show which nodes have the new KV values of this rollout. `goal` tells the servers
-    // how to recognize those values. At first, the values are stored in the rollout itself, where
-    // only selected nodes read them, so we name the rollout. Its last step writes them to the KV
-    // store, and from then on we name the index of that write.
+    // The servers recognize the new values by the rollout's id until its last step writes them to
+    // the KV store, and from then on by the index of that write.
     let is_written = rollout.written > 0;
     let goal = if is_written {
         Goal::Index(rollout.written)
@@ -188,8 +183,7 @@ fn show_nodes(console: &mut Console, requests: &Requests, rollout: &Rollout) {
     console.live(&text);
 }
 
-/// Prints the outcome of a staged rollout (a KV write that goes to one group of nodes after
-/// another). Fails if the rollout was stopped before it completed.
+/// Prints the outcome of a staged rollout. Fails if the rollout was stopped before it completed.
 fn report_end(
     console: &mut Console,
     requests: &Requests,
@@ -198,20 +192,7 @@ fn report_end(
     let what = match rollout.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
-        // All steps have succeeded, and the new values are in the KV store. Call `applied::wait`
-        // with a timeout of zero, just to print which nodes have applied them.
-        //
-        // Given the number of keys in a write, the servers check whether a later write has changed
-        // any of them. If so, they count only the nodes that are at exactly the write's index. We
-        // do not need that check, because the servers fail a rollout whose keys are overwritten
-        // while it runs. So pass 0 as the number of keys.
-        _ => {
-            let written = Some(Written {
-                index: rollout.written,
-                keys: 0,
-            });
-            return applied::wait(console, requests, &rollout.prefix, written, Duration::ZERO);
-        }
+        _ => return report_success(console, requests, rollout),
     };
     let text = format!(
         "The push was {what} at step {}: {}",
@@ -221,4 +202,20 @@ fn report_end(
         code: EXIT_INCOMPLETE,
         ..Failure::text(text)
     })
+}
+
+/// Prints which nodes have applied the values of a completed rollout, without waiting for them.
+fn report_success(
+    console: &mut Console,
+    requests: &Requests,
+    rollout: &Rollout,
+) -> Result<(), Failure> {
+    // Given the number of keys in a write, the servers check whether a later write has changed any
+    // of them. Zero skips that check. It is not needed, because the servers fail a rollout whose
+    // keys are overwritten while it runs.
+    let written = Some(Written {
+        index: rollout.written,
+        keys: 0,
+    });
+    applied::wait(console, requests, &rollout.prefix, written, Duration::ZERO)
 }

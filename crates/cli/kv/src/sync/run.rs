@@ -1,6 +1,11 @@
-//! `run`: starts a program with keys as environment variables, and restarts it when they change.
-//! It also sends the agent a status for each prefix, which says what version of the keys the
-//! program runs with, or why it could not be given the latest one.
+//! `run`: starts a program with keys as environment variables, and restarts it when they change. It
+//! also sends the agent a status for each prefix, which says what version of the keys the program
+//! runs with, or why it could not be given the latest one. Commands such as `kv applied` and `kv
+//! push -wait` rely on those statuses.
+//!
+//! `Runner::supervise` waits for signals, for the program's exit, and for changed keys, which it
+//! hands to `Runner::update`. A newly started program is *on trial* for one `-interval`: its values
+//! count as applied only if it is still running after that time.
 //!
 //! Invariant: if the keys cannot be converted to variables, the running program is left alone.
 
@@ -71,14 +76,15 @@ exit code.
 ///
 /// Source: the manual page execve(2).
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
+const INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const ENDING_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
 /// How long to wait for the child program's processes to end after sending them SIGKILL. The wait
 /// needs a limit, because the program may have started a process as another user, for example with
 /// `sudo`, and we cannot kill that process.
 const KILL_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// `tribune run` starts a child program with KV keys as its environment variables. This error says
-/// why the child program cannot be run with the latest values of those keys.
+/// Why the child program cannot be run with the latest values of the keys as its environment.
 #[derive(Debug, thiserror::Error)]
 enum RunError {
     #[error("{0}")]
@@ -145,14 +151,11 @@ struct Runner<'a> {
     /// The time from SIGTERM to SIGKILL when the child program is stopped.
     stop_timeout: Duration,
     program: Option<Program>,
-    /// The environment variables, as a map from name to value, that we last computed from the KV
-    /// keys. This field is updated whenever we start the child program, and whenever we notify the
-    /// program of a change with the signal from `-signal`.
+    /// The environment variables, by name, with which the child program was last started or for
+    /// which it was last sent the signal from `-signal`.
     variables: Files,
-    /// For each prefix, the names of the KV keys from which `variables` was computed, and the
-    /// cluster that they came from. If a key disappears, `keys_to_hold` uses this to tell a
-    /// deletion from a cluster that was rebuilt without its data. In the second case, the child
-    /// program keeps its old variables.
+    /// For each prefix, the names of the keys from which `variables` was computed, and the cluster
+    /// that they came from. They tell a deleted key from one that a rebuilt cluster has lost.
     held: HashMap<String, HeldKeys>,
     /// True during the first `-interval` after the child program starts. Bad KV values may make the
     /// program exit at once, so they are reported to the agent as applied only after this time.
@@ -182,12 +185,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let signal = flags.text("signal").map(signal_named).transpose();
     let change_signal = signal.map_err(|why| Failure::with_usage(why.to_string()))?;
-    let interval = flags
-        .duration("interval")?
-        .unwrap_or(Duration::from_secs(1));
-    let stop_timeout = flags
-        .duration("timeout")?
-        .unwrap_or(Duration::from_secs(30));
+    let interval = flags.duration("interval")?.unwrap_or(INTERVAL_DEFAULT);
+    let stop_timeout = flags.duration("timeout")?.unwrap_or(STOP_TIMEOUT_DEFAULT);
     let client = console.client(flags)?;
     let name = format!("{program} ({})", std::process::id());
     let status = |prefix: &String| SyncStatus {
@@ -246,14 +245,8 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return Ending::without_program_failure(Err(failure)),
         };
-        // After we start the child program or notify it of a change, we ignore further changes of
-        // the KV keys for `interval`, so that frequent writes do not restart it constantly. This
-        // variable holds the end of that pause.
-        //
-        // If a newly started program is still running when the pause ends, we report to the agent
-        // that the new KV values were applied successfully. Commands such as `kv push -wait` wait
-        // for that report. The `select!` below sends it before handling the next change. Otherwise
-        // a steady stream of changes could keep us from ever reporting success.
+        // Changes of the keys are not handled before this time, so that frequent writes do not
+        // restart the program constantly. A new program's trial ends at the same time.
         let mut next_update_at = Instant::now();
         // True once the program was told to stop, by a forwarded signal or by the terminal.
         let mut is_ending = false;
@@ -289,16 +282,15 @@ impl Runner<'_> {
                     is_ending |= processes.is_some_and(|group| group.was_interrupted(status));
                     self.interrupt = processes.and_then(|group| group.interrupt(status));
                     self.stop().await;
-                    // We report to the agent which KV values the child program runs with, so that
-                    // `kv applied` can show whether this node is up to date. Once the program has
-                    // exited, even successfully, nothing uses those values. Record that as a
-                    // failure, or the node would still count as up to date.
+                    // Even a successful exit is recorded as a failure, because nothing uses the
+                    // values any more. Otherwise `kv applied` would still count this node as up to
+                    // date.
                     self.record_fatal_failure(&format!("the program has exited ({status})"));
                     let has_failed = !is_ending && !status.success();
                     return Ending { result: exit(status), has_failed };
                 }
-                // The child program has run for a whole `interval` since its start without exiting.
-                // Report to the agent that its KV values were applied successfully.
+                // The program has survived its first `interval`. This branch comes before the next
+                // one, so that a steady stream of changes cannot keep us from reporting success.
                 () = sleep_until(next_update_at), if *is_on_trial => self.record_applied(),
                 () = keys_changed, if follows_keys => {
                     match self.update(console, &mut signals).await {
@@ -341,7 +333,7 @@ impl Runner<'_> {
         if !self.inputs.is_complete() {
             return Ok(AfterUpdate::Continue);
         }
-        let Some(held) = self.keys_to_hold(console) else {
+        let Some(held) = self.held_keys_unless_lost(console) else {
             return Ok(AfterUpdate::Continue);
         };
         let variables = match self.variables_from_keys(console) {
@@ -358,11 +350,8 @@ impl Runner<'_> {
             (Some(program), Some(signal)) => program.processes.send(signal),
             _ => {
                 self.stop().await;
-                // Look at the signals that arrived meanwhile, without waiting for more.
-                while let Ok(signal) = timeout(Duration::ZERO, signals.next()).await {
-                    if ENDING_SIGNALS.contains(&signal) {
-                        return Ok(AfterUpdate::Exit);
-                    }
+                if has_pending_ending_signal(signals).await {
+                    return Ok(AfterUpdate::Exit);
                 }
                 self.is_on_trial = true;
                 let started = start(&self.flags.words, &variables);
@@ -381,26 +370,20 @@ impl Runner<'_> {
         Ok(AfterUpdate::Continue)
     }
 
-    /// Checks that it is safe to pass the newly read KV keys to the program that this command runs.
-    /// If the cluster has lost its data, keys vanish although nobody deleted them. The program
-    /// should then keep its current environment variables.
-    ///
-    /// So this function compares the new keys with `self.held`, the keys from which the current
-    /// variables were computed. It returns `None` if a key has vanished, and no server confirms
-    /// that it was deleted. Otherwise it returns the new value for `self.held`.
-    fn keys_to_hold(&mut self, console: &mut Console) -> Option<HashMap<String, HeldKeys>> {
+    /// Returns the new value for `self.held`, or `None` if a key has vanished and no server
+    /// confirms that it was deleted. The cluster may then have lost its data, so the program should
+    /// keep its current environment variables.
+    fn held_keys_unless_lost(
+        &mut self,
+        console: &mut Console,
+    ) -> Option<HashMap<String, HeldKeys>> {
         let by_prefix = self.inputs.keys.iter().map(|(prefix, keys)| {
             let before = self.held.get(prefix).cloned().unwrap_or_default();
             Ok((prefix.clone(), before.replaced_by(keys.held())?))
         });
         let held: Result<_, LostKey> = by_prefix.collect();
-        // If a KV key that the child program uses has disappeared, `replaced_by` has checked
-        // whether it was deleted on purpose. `LostKey::Lost` means that the cluster seems to have
-        // lost the key instead, for example because it was rebuilt without its data. Tell the
-        // operator about that.
-        //
-        // The other error, `LostKey::Unconfirmed`, only lasts until a server answers, so it is not
-        // printed.
+        // Tell the operator if the cluster seems to have lost a key. The other error,
+        // `LostKey::Unconfirmed`, only lasts until a server answers, so it is not printed.
         if let Err(why @ LostKey::Lost(_)) = &held {
             let why = format!(
                 "{why}. The program keeps its variables until then, or until you restart it"
@@ -440,10 +423,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Records a failure after which no child program is running.
-    ///
-    /// This process regularly tells the local agent which KV values the program runs with. From
-    /// here on, those reports contain the error `why`, and say that no values are in use.
+    /// Records a failure after which no child program is running, so that the statuses for the
+    /// agent say that no values are in use.
     fn record_fatal_failure(&mut self, why: &str) {
         self.record_failure(why);
         for status in &mut self.statuses {
@@ -522,6 +503,16 @@ async fn next_signal(signals: &mut Signals, has_program: bool) -> Signal {
     } else {
         signals.next().await
     }
+}
+
+/// Returns true if a signal to exit has arrived already. It does not wait for one.
+async fn has_pending_ending_signal(signals: &mut Signals) -> bool {
+    while let Ok(signal) = timeout(Duration::ZERO, signals.next()).await {
+        if ENDING_SIGNALS.contains(&signal) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Passes a signal on to the child program. SIGINT and SIGQUIT usually come from the keyboard, so

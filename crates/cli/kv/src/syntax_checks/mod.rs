@@ -54,6 +54,23 @@ impl Leaves {
             Ok(())
         }
     }
+
+    /// Turns each path into a key below `stem`. Fails if a part of a key is empty or starts with a
+    /// dot.
+    fn into_keys(self, stem: &str) -> Result<Vec<(String, Vec<u8>)>, FormatError> {
+        let mut keys = Vec::new();
+        for (path, value) in self.all {
+            let key = [vec![stem.to_owned()], path].concat().join("/");
+            let has_invalid_part = key
+                .split('/')
+                .any(|part| part.is_empty() || part.starts_with('.'));
+            if has_invalid_part {
+                return Err(FormatError::InvalidKey(key));
+            }
+            keys.push((key, value.into_bytes()));
+        }
+        Ok(keys)
+    }
 }
 
 /// Returns `path` with `name` appended.
@@ -118,18 +135,7 @@ impl Format {
                 }
             }
         }
-        let mut keys = Vec::new();
-        for (path, value) in leaves.all {
-            let key = [vec![stem.to_owned()], path].concat().join("/");
-            let has_invalid_part = key
-                .split('/')
-                .any(|part| part.is_empty() || part.starts_with('.'));
-            if has_invalid_part {
-                return Err(FormatError::InvalidKey(key));
-            }
-            keys.push((key, value.into_bytes()));
-        }
-        Ok(keys)
+        leaves.into_keys(stem)
     }
 
     /// Returns the text to parse: without a byte-order mark, with Unix line endings, and for JSON
@@ -153,9 +159,8 @@ impl Format {
         // These are the byte-order marks of little-endian and big-endian UTF-16.
         let is_utf16 = content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff");
         if is_utf16 {
-            // Accept UTF-16 only for formats for which a widely used parser can read it. libyaml
-            // does so for YAML, and .NET does so for JSON. `Format::Settings` is the JSON dialect
-            // of files such as .NET's `appsettings.json`.
+            // Accept UTF-16 only for formats that a widely used parser reads in that encoding:
+            // libyaml does so for YAML, and .NET for JSON.
             if !matches!(self, Format::Json | Format::Settings | Format::Yaml) {
                 return Err(FormatError::Utf16);
             }

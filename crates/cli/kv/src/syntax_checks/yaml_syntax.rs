@@ -13,16 +13,11 @@ use std::collections::{BTreeSet, HashSet};
 use granit_parser::{ErrorKind, Event, ScanError, StructureStyle, options};
 use tribune_yaml::Parser;
 
-/// The number of repairs that every YAML file is allowed, whatever its size. A repair rewrites
-/// syntax that libyaml accepts but our parser rejects, such as a comment with no space before it.
-///
-/// A file with more lines than this is allowed one repair per line. But the whole file is parsed
-/// again after each repair, so [`PARSED_BYTES_MAX`] may lower that allowance.
+/// The number of repairs (rewrites of syntax that only libyaml accepts) that a YAML file of any
+/// size is allowed. A longer file is allowed one per line, as far as [`PARSED_BYTES_MAX`] permits.
 const REPAIRS_MIN: usize = 256;
-/// Limits the total bytes that are parsed for one YAML file. Our parser rejects some syntax that
-/// libyaml accepts. `ValidYaml::new` rewrites one such place at a time, and parses the whole file
-/// again after each rewrite, which could take very long for a large file. The first `REPAIRS_MIN`
-/// rewrites are allowed even if they exceed this limit.
+/// Limits the total bytes that are parsed for one YAML file, because the whole file is parsed again
+/// after each repair. The first `REPAIRS_MIN` repairs are allowed even beyond this limit.
 const PARSED_BYTES_MAX: usize = 128 << 20;
 /// The deepest nesting of maps and lists that the parser accepts. This bounds its memory use.
 const NESTING_MAX: usize = 10_000;
@@ -37,13 +32,12 @@ pub(super) struct ValidYaml<'a> {
     text: Cow<'a, str>,
     /// The Unicode private-use characters that were put into `text` as placeholders for characters
     /// that the YAML parser rejects. `events` turns them back into the originals.
-    masks: HashSet<char>,
+    placeholders: HashSet<char>,
 }
 
 impl ValidYaml<'_> {
     pub fn new(original: &str) -> Result<ValidYaml<'_>, ScanError> {
-        let parses_max = PARSED_BYTES_MAX / original.len().max(1);
-        let mut repairs_left = original.lines().count().min(parses_max).max(REPAIRS_MIN);
+        let mut repairs_left = repairs_max(original);
         let mut text = Cow::Borrowed(original);
         while let Some(error) = parser(&text).find_map(Result::err) {
             if repairs_left == 0 {
@@ -52,17 +46,15 @@ impl ValidYaml<'_> {
             text = Cow::Owned(repair(&text, &error).ok_or(error)?);
             repairs_left -= 1;
         }
-        // `repair` may have replaced characters that the parser rejects with Unicode private-use
-        // characters. Collect these placeholders, so that the original characters can be restored
-        // after parsing.
-        let masks = &private_characters(&text) - &private_characters(original);
-        Ok(ValidYaml { text, masks })
+        // The private-use characters that the original lacks are placeholders from `repair`.
+        let placeholders = &private_characters(&text) - &private_characters(original);
+        Ok(ValidYaml { text, placeholders })
     }
 
     pub fn events(&self) -> impl Iterator<Item = Event<'_>> {
         parser(&self.text).flatten().map(move |(mut event, _span)| {
             if let Event::Scalar { value, .. } = &mut event
-                && !self.masks.is_empty()
+                && !self.placeholders.is_empty()
             {
                 *value = value
                     .chars()
@@ -73,16 +65,19 @@ impl ValidYaml<'_> {
         })
     }
 
-    /// Before parsing, characters that the YAML parser rejects were replaced with placeholders. If
-    /// `character` is one of those placeholders, this returns the character that it stands for. Any
-    /// other character is returned unchanged.
+    /// If `character` is a placeholder from a repair, returns the character that it stands for.
     fn restore(&self, character: char) -> char {
-        if self.masks.contains(&character) {
+        if self.placeholders.contains(&character) {
             unmask(character)
         } else {
             character
         }
     }
+}
+
+fn repairs_max(text: &str) -> usize {
+    let parses_max = PARSED_BYTES_MAX / text.len().max(1);
+    text.lines().count().min(parses_max).max(REPAIRS_MIN)
 }
 
 fn private_characters(text: &str) -> HashSet<char> {
@@ -102,9 +97,8 @@ fn parser(text: &str) -> Parser<'_> {
     Parser::new(text, options)
 }
 
-/// Our YAML parser is stricter than libyaml, which most programs use. If libyaml would accept the
-/// text at `error`, this returns a rewritten text that avoids the error. Returns `None` if the YAML
-/// is really invalid.
+/// If libyaml would accept the text at `error`, returns a rewritten text that our stricter parser
+/// accepts there too. Returns `None` if the YAML is really invalid.
 fn repair(text: &str, error: &ScanError) -> Option<String> {
     let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
     match error.kind() {
@@ -160,9 +154,9 @@ fn unmask(character: char) -> char {
         .unwrap_or(character)
 }
 
-/// Our YAML parser rejects a line inside `[...]` or `{...}` that is indented with tabs, although
-/// indentation has no meaning there. This returns `text` with those tabs replaced by spaces.
-/// Returns `None` if `text` has no tabs, or if it is invalid YAML even without them.
+/// Replaces the tabs that indent lines inside `[...]` or `{...}` with spaces, because indentation
+/// has no meaning there. Returns `None` if `text` has no tabs, or if it is invalid YAML even
+/// without them.
 fn without_tabs_in_brackets(text: &str) -> Option<String> {
     if !text.contains('\t') {
         return None;
