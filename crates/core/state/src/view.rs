@@ -141,9 +141,8 @@ impl View {
                 Body::BackupSchedule(self.backup_schedule()),
             ),
             Query::TxnBytes(query) => {
-                // Estimate the size of a transaction's response, so that the caller can reserve
-                // memory before it runs the transaction. If the operations cannot be decoded, the
-                // transaction will not produce any rows, so use the estimate for an empty one.
+                // The caller reserves this much memory before it runs the transaction. Operations
+                // that cannot be decoded produce no rows, so they count as an empty transaction.
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
                 (
                     NON_BLOCKING_INDEX,
@@ -257,12 +256,9 @@ impl View {
         }
     }
 
-    /// Returns the indexes that a blocking query needs, without running the query. This shortcut
-    /// exists only for catalog queries; all others return `None`.
-    ///
-    /// In the result, the field `answer` is the index that the query would report to the client.
-    /// For some queries, that index also rises when unrelated rows change. So a second field,
-    /// `change`, has the index of the last change that should wake the query.
+    /// Returns the index that a blocking query would report and the index that should wake it,
+    /// without running the query. This shortcut exists only for catalog queries; all others return
+    /// `None`.
     pub fn indexes(&self, query: &Query) -> Option<ReadIndexes> {
         let Query::Catalog(query) = query else {
             return None;
@@ -314,9 +310,8 @@ impl View {
             backup::Row::CaRoot(_) => {
                 self.acl().is_initialized() || self.system().level >= crate::level::LEVEL_MESH
             }
-            // A `Lineage` row holds the replication bookkeeping for one kind of data. The rows for
-            // `RowFamily::Access` describe the ACL objects. If the cluster has never initialised
-            // ACLs, the backup contains no ACL objects, so leave out their bookkeeping too.
+            // Without initialised ACLs the backup has no ACL objects, so leave out their
+            // replication bookkeeping too.
             backup::Row::Lineage(row) => {
                 self.acl().is_initialized() || row.family() != RowFamily::Access
             }

@@ -3,7 +3,7 @@
 //! number within that process.
 //!
 //! A result is kept until the process that sent the write reports that it has answered its client.
-//! After that, or if the result was evicted to save memory, a duplicate is still recognised and is
+//! After that, or if the result was dropped to save memory, a duplicate is still recognised and is
 //! not applied. All of this depends only on the log entries and never on time, because the clocks
 //! of two leaders differ.
 
@@ -22,21 +22,17 @@ use crate::table::{HotSet, HotTable};
 /// The memory limit for all stored results together. Above it, the oldest results are dropped.
 pub const RESULTS_BYTES_MAX: usize = 16 << 20;
 
-/// To recognise a write that is sent twice, the servers keep a record for each agent process that
-/// has sent a write. This is the maximum number of those records. Above the limit, the processes
-/// that have been idle longest are forgotten.
+/// The maximum number of agent processes whose writes are tracked to recognise duplicates. Above
+/// the limit, the processes that have been idle longest are forgotten.
 pub const PROCESSES_MAX: usize = 16_384;
 
-/// To detect duplicate writes, the servers keep a record for each agent process that has sent a
-/// write. When there are more than `PROCESSES_MAX` records, this many are dropped, starting with
-/// the processes that have been idle longest. They are dropped in bulk because finding them is
-/// slow.
+/// How many idle agent processes are forgotten when there are more than `PROCESSES_MAX`. They are
+/// forgotten in bulk because finding them is slow.
 const PROCESSES_DROPPED: usize = PROCESSES_MAX / 16;
 
-/// When the result of a write is evicted to save memory, its sequence number is remembered, so that
-/// a retry is not applied again. This constant limits how many ranges of these numbers are kept for
-/// each sender. Above the limit, the first range is removed, and every write up to its end is
-/// treated as already applied.
+/// The maximum number of ranges in `Process::dropped`, the sequence numbers of the writes whose
+/// results were dropped. Above the limit, the first range is removed, and every write up to its end
+/// is treated as already applied.
 const RANGES_MAX: usize = 64;
 
 /// The estimated memory overhead of a result, and of each row in it, on top of the encoded size.
@@ -59,22 +55,17 @@ pub(crate) struct WriteResults {
 /// The writes of one process, which is one run of a server or client agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
-    /// Each agent numbers the writes that it sends to the leader. A write from this agent with a
-    /// number up to and including this one is treated as a duplicate, and is not applied.
+    /// A write with a sequence number up to and including this one is treated as a duplicate.
     ///
-    /// Normally the agent reports this number itself, as a promise not to send those writes again.
-    /// Until then, the servers remember each applied write with a higher number. If that takes too
-    /// much memory, they raise this number themselves. A much delayed write may then be refused
+    /// The process reports this number as a promise not to send those writes again. The servers
+    /// also raise it when `dropped` grows too long. A much delayed write may then be refused
     /// although it was never applied, which is safer than applying a write twice.
     answered: u64,
     /// The log position of the last write that this agent process has sent. When the servers track
     /// too many processes, they use it to forget those that have been idle longest.
     last_write: LogIndex,
-    /// The sequence numbers of writes that were applied, but whose results were discarded to save
-    /// memory. Each pair is an inclusive range.
-    ///
-    /// An agent that never got the result of a write sends the write again. This list lets the
-    /// servers recognise the duplicate, so that they do not apply it twice.
+    /// Inclusive ranges of the sequence numbers of writes that were applied, but whose results were
+    /// dropped to save memory. They keep a retry from being applied again.
     dropped: Vec<(u64, u64)>,
 }
 
@@ -92,7 +83,7 @@ impl WriteResults {
     /// apply.
     ///
     /// For a duplicate, returns the stored result of the first attempt, or `ResultUnknown` if that
-    /// result has been discarded.
+    /// result has been dropped.
     pub fn get(&self, origin: &Origin) -> Option<Outcome> {
         let Origin {
             process, sequence, ..
@@ -169,8 +160,7 @@ impl WriteResults {
         self.results.insert(id, result);
     }
 
-    /// Loads from a snapshot what is known about the earlier writes of one agent process. This is
-    /// used to recognise a retry, so that no write is applied twice.
+    /// Loads from a snapshot what is known about the earlier writes of one agent process.
     pub fn load_process(&mut self, id: u64, process: Process) {
         self.processes.insert(id, process);
     }
@@ -200,20 +190,15 @@ impl WriteResults {
 }
 
 impl Process {
-    /// Returns true if a write with this sequence number is a duplicate, and so must not be
-    /// applied.
-    ///
-    /// The servers normally recognise a duplicate by the result that they have stored for the first
-    /// attempt. This function covers the writes whose results have been discarded. Either the
-    /// sender has promised not to retry them (`answered`), or their numbers were noted when memory
-    /// ran short (`dropped`).
+    /// Returns true if the write with this sequence number is a duplicate whose result is gone.
+    /// Either the process has promised not to retry it, or its result was dropped to save memory.
     fn contains(&self, sequence: u64) -> bool {
         let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&sequence);
         sequence <= self.answered || self.dropped.iter().any(in_range)
     }
 
     /// Records that the write with the number `sequence` was applied. Call this when the write's
-    /// stored result is discarded to save memory. Without this record, a retry of the write would
+    /// stored result is dropped to save memory. Without this record, a retry of the write would
     /// look new, and would be applied a second time.
     fn mark_dropped(&mut self, sequence: u64) {
         let position = self.dropped.partition_point(|(first, _)| *first < sequence);
@@ -237,7 +222,7 @@ impl Process {
 }
 
 /// Estimates the memory needed to store the outcome of a write. The estimate must be the same on
-/// every server, so that all servers evict the same outcomes when they reach `RESULTS_BYTES_MAX`.
+/// every server, so that all servers drop the same outcomes when they reach `RESULTS_BYTES_MAX`.
 fn result_bytes(outcome: &Outcome) -> usize {
     let rows = match outcome {
         Outcome::Txn(outcome) => outcome.results.len(),

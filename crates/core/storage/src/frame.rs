@@ -27,17 +27,16 @@ pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 /// The version of the frame format that this program writes, and the newest that it can read.
 pub(crate) const FRAME_VERSION: u8 = 1;
 
-/// Marks a *closing frame*: a log record without entries, which is written when the log goes idle
-/// or shuts down.
+/// Marks a *closing frame*, which has no entries and is written when the log goes idle or shuts
+/// down.
 ///
-/// The log writes each record only after it has synced the previous one. So if crash recovery finds
-/// a closing frame after a damaged record, it knows that durable data was corrupted, and that the
-/// damage is not just an interrupted write.
+/// The log writes a frame only after it has synced the previous one. So a closing frame after a
+/// damaged frame tells recovery that durable data was corrupted, and not just a write interrupted.
 pub(crate) const FLAG_CLOSING: u8 = 1;
 
-/// Marks a log record that discards all earlier entries in favour of a snapshot, as when a follower
-/// installs a snapshot from the leader. The field `floor_index` in the record's header is the
-/// snapshot's last index, and the log continues after it.
+/// Marks a frame that discards all earlier entries in favour of a snapshot, as when a follower
+/// installs one from the leader. The header's `floor_index` is the snapshot's last index, and the
+/// log continues after it.
 pub(crate) const FLAG_RESET: u8 = 2;
 
 /// The first bytes of a frame. They are not zero, so that the zeroes of a new segment never look
@@ -56,11 +55,8 @@ pub(crate) struct Position {
     pub offset: u64,
 }
 
-/// Identifies where a frame (one record of the log) is stored: `salt` is a number that differs for
-/// each log file, and `offset` is the position in that file.
-///
-/// Both values are mixed into the checksums of the frame's header and body. Crash recovery
-/// therefore cannot mistake a copy of the frame's bytes in another place for a valid record.
+/// Where a frame is stored: `salt` differs for each log file, and `offset` is the position in that
+/// file. Both go into the frame's checksums, so that a copy in another place is invalid.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FrameLocation {
     pub salt: u64,
@@ -70,9 +66,7 @@ pub(crate) struct FrameLocation {
 /// The fields of a frame's header, without lengths and checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct FrameMeta {
-    /// Bit flags. `FLAG_CLOSING` marks an empty record that only proves the previous record to be
-    /// durable. `FLAG_RESET` marks a record that discards all earlier log entries in favour of a
-    /// snapshot.
+    /// Any combination of `FLAG_CLOSING` and `FLAG_RESET`.
     pub flags: u8,
     /// The number of the frame; consecutive since the log was created.
     pub number: u64,
@@ -208,8 +202,8 @@ fn checked_header(header: &[u8], location: FrameLocation) -> Option<(u8, FrameHe
     read_header(header_fields.get(MARKER.len()..)?).ok()
 }
 
-/// Parses the header of a record in the log file, and returns its format version and its other
-/// fields. `bytes` must start after the header's four magic bytes (`MARKER`).
+/// Parses a frame's header, and returns its format version and its other fields. `bytes` must start
+/// after the header's `MARKER`.
 fn read_header(mut bytes: &[u8]) -> Result<(u8, FrameHeader), TryGetError> {
     let version = bytes.try_get_u8()?;
     let flags = bytes.try_get_u8()?;
@@ -291,9 +285,8 @@ fn salted_crc(location: FrameLocation, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc_seed(location), bytes)
 }
 
-/// Returns the initial value for the checksums of a log record's header and body. The value depends
-/// on the record's file (through `salt`, a number that differs for each file) and on its offset. A
-/// copy of the record in any other place therefore fails the checksums.
+/// Returns the initial value for a frame's checksums. It depends on the frame's file and offset, so
+/// that a copy of the frame in another place fails the checksums.
 fn crc_seed(location: FrameLocation) -> u32 {
     let words = [location.salt.to_le_bytes(), location.offset.to_le_bytes()];
     crc32c::crc32c(words.as_flattened())

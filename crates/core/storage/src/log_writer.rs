@@ -17,12 +17,8 @@ use crate::options::{AppendError, Obstacle};
 use crate::segments::SegmentPlan;
 use crate::wal::Wal;
 
-/// How long the writer must have had no job before it treats the log as idle, and appends an empty
-/// record.
-///
-/// A record is written only after the previous one has been synced. So the empty record tells crash
-/// recovery that the last batch of entries was synced, and that any damage to that batch is not
-/// just an interrupted write.
+/// How long the writer must have had no job before it treats the log as idle, and appends the
+/// closing frame that proves the last batch durable.
 const IDLE_AFTER: Duration = Duration::from_millis(200);
 
 /// How long the writer waits before it retries on a full disk.
@@ -40,16 +36,14 @@ pub enum LogJob {
 /// An event that the replica must know of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogEvent {
-    /// The batch of log entries is durable. `is_space_low` warns that the disk is nearly full. The
-    /// log normally keeps a dummy file that it can delete to gain space in an emergency, and the
-    /// flag is true while the disk has no room for that file.
+    /// The batch of log entries is durable. `is_space_low` is true while the disk has no room for
+    /// the ballast, the file that reserves space for an emergency.
     Appended { is_space_low: bool },
     /// The log cannot be written at the moment, for example because the disk is full. If a batch is
     /// pending, the writer retries it, and accepts no other batch until it is durable. If someone
     /// has removed the log files, no batch is accepted until they are put back.
     AppendWaits(Obstacle),
-    /// Reports whether disk space is low. Space is low while the disk has no room for the file that
-    /// the log keeps as an emergency reserve.
+    /// Reports whether disk space is low, which means that the disk has no room for the ballast.
     Space { is_low: bool },
 }
 
@@ -73,29 +67,21 @@ pub enum LogOutput {
 #[derive(Debug)]
 pub struct LogWriter<D: Disk> {
     wal: Wal<D>,
-    /// True if the disk may be nearly full: it was at the last check, or it has refused an append
-    /// since.
-    ///
-    /// The log keeps a dummy file that it can delete to gain space on a full disk. While this is
-    /// true, an idle writer keeps trying to create that file again.
+    /// True if the disk was nearly full at the last check, or has refused an append since. While
+    /// this is true, an idle writer keeps trying to create the ballast again.
     is_space_low: bool,
-    /// True if something outside this process, such as an operator, has deleted or moved the Raft
-    /// log's files, and the writer has reported that. This keeps the writer from reporting it again
-    /// at every check.
+    /// True if the writer has reported that someone deleted or moved the log's files. This keeps
+    /// the writer from reporting it again at every check.
     is_removed: bool,
     /// The segment that another thread is filling with zeroes at the moment.
     prefill: Option<SegmentPlan>,
     /// The batch that has been accepted, but could not be written yet.
     waiting: Option<WaitingBatch>,
-    /// Until this time, the writer skips the maintenance that normally follows an append.
-    ///
-    /// There are two maintenance tasks: creating the next log file in advance, and recreating the
-    /// file that reserves disk space for emergencies. Both are likely to fail on a full disk.
-    /// Without this pause between attempts, a busy server would repeat them after every append.
+    /// Until this time, an append is not followed by upkeep (preparing the next segment and
+    /// restoring the ballast). Upkeep is likely to fail on a full disk, and a busy server would
+    /// otherwise repeat it after every append.
     upkeep_paused_until: Duration,
-    /// True if `LogWriter::time_out` has already run the maintenance that is due when the log goes
-    /// idle, such as preparing the next log file. Each new request to append to or compact the log
-    /// resets this to false.
+    /// True if `LogWriter::time_out` has run the upkeep of an idle log since the last job.
     is_idle: bool,
 }
 
@@ -131,24 +117,19 @@ impl<D: Disk> LogWriter<D> {
     }
 
     /// Returns how long the caller should wait for the next `LogJob` before it calls
-    /// [`LogWriter::time_out`]. That method retries a failed append, or does maintenance while the
+    /// [`LogWriter::time_out`]. That method retries a failed append, or does upkeep while the
     /// log is idle.
     ///
     /// Returns `None` if no timeout is needed. An occasional call to `time_out` is still useful
     /// then, because it detects that the log files were removed.
     pub fn wait_max(&self) -> Option<Duration> {
         match &self.waiting {
-            // The pending entries are waiting for another thread to create the next log file. No
-            // timer is needed, because `LogWriter::prefilled` is called when that file is ready,
-            // and appends them.
+            // No timer is needed: `prefilled` appends the batch when its segment is ready.
             Some(WaitingBatch::ForSegment(_)) => None,
             Some(WaitingBatch::ForDisk(_)) => Some(RETRY_AFTER),
-            // The log was changed recently. If it stays quiet for `IDLE_AFTER`, the writer runs its
-            // maintenance, such as preparing the next log file.
+            // The idle log's upkeep is due if no job arrives for `IDLE_AFTER`.
             None if !self.is_idle => Some(IDLE_AFTER),
-            // The log is idle, and its maintenance has been done. A timer is needed only while the
-            // disk is nearly full, so that the writer keeps trying to recreate the file that
-            // reserves space for emergencies.
+            // After that upkeep, a timer is needed only to keep trying to restore the ballast.
             None => self.is_space_low.then_some(RETRY_AFTER),
         }
     }
@@ -201,11 +182,8 @@ impl<D: Disk> LogWriter<D> {
             return Ok(());
         }
 
-        // Append an empty record after the last batch of entries. Crash recovery cannot otherwise
-        // tell whether a damaged last batch was never synced, or was synced and corrupted later.
-        // The log writes a record only after syncing the previous one, so finding the empty record
-        // proves that the batch was synced. The record is optional, so ignore temporary errors such
-        // as a full disk.
+        // The closing frame lets recovery tell a corrupted last batch from one that was never
+        // synced. It is optional, so ignore temporary errors such as a full disk.
         let closed = self.wal.close_frame();
         if let Err(error) = closed
             && error.obstacle().is_none()
@@ -240,15 +218,14 @@ impl<D: Disk> LogWriter<D> {
         self.retry_append(now, emit)
     }
 
-    /// Appends an empty record to the log, unless its last record is one already. Call this at
-    /// shutdown, after all other threads have stopped writing to the log's directory.
+    /// Appends a closing frame, unless the log already ends with one. Call this at shutdown, after
+    /// all other threads have stopped writing to the log's directory.
     ///
-    /// A record is written only after the previous one has been synced, so the empty record proves
-    /// that the last batch of entries was complete. If the next start finds that batch damaged, it
-    /// reports an error, instead of discarding the batch as an interrupted write.
+    /// If the next start finds the last batch damaged, the closing frame makes it report an error,
+    /// instead of discarding the batch as an interrupted write.
     ///
     /// # Errors
-    /// If the record cannot be written. No data is lost then.
+    /// If the frame cannot be written. No data is lost then.
     pub fn close(&mut self) -> Result<(), AppendError> {
         self.wal.close_frame()
     }
@@ -262,10 +239,8 @@ impl<D: Disk> LogWriter<D> {
             return;
         }
         self.is_removed = is_removed;
-        // If somebody has moved or deleted the log files while the server runs, tell the consensus
-        // code that appends must wait. If the operator has just moved the files back, send a
-        // `Space` event instead. The consensus code looks only at the latest event, so that also
-        // tells it that the log is writable again.
+        // The consensus code looks only at the latest event, so a `Space` event also tells it that
+        // the files are back and the log is writable again.
         let event = if is_removed {
             LogEvent::AppendWaits(Obstacle::Removed)
         } else {
@@ -276,9 +251,8 @@ impl<D: Disk> LogWriter<D> {
         emit(LogOutput::Event(event));
     }
 
-    /// Tries to append the batch of entries in `self.waiting`, if there is one. A batch waits there
-    /// if the disk has refused it, or if it needs the next log file, which another thread is
-    /// creating. In the second case, the batch keeps waiting until that thread has finished.
+    /// Tries to append the waiting batch, if there is one. A batch that needs the next segment
+    /// keeps waiting until the other thread has finished preparing it.
     fn retry_append(
         &mut self,
         now: Duration,
@@ -299,7 +273,7 @@ impl<D: Disk> LogWriter<D> {
     /// the first `attempt` reports the problem.
     ///
     /// After a successful append, this also prepares the next log file and reserves emergency disk
-    /// space if needed. That maintenance cannot wait for an idle moment, because a busy log may
+    /// space if needed. That upkeep cannot wait for an idle moment, because a busy log may
     /// never have one.
     fn append(
         &mut self,

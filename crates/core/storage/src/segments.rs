@@ -117,10 +117,7 @@ impl Segments {
         // same number instead of adding one after it. Crash recovery would take an empty segment
         // for the end of the log.
         let replaces_active = self.active.is_empty();
-        // `self.prepared` is an empty log file that was created in advance, with the next file
-        // number. Use it if the new record fits into it. It cannot be used to replace the current
-        // file (`replaces_active`), because the replacement must keep the current number. Without a
-        // usable file, `create_next` creates one.
+        // The prepared segment has the next number, so it cannot replace the active one.
         let prepared = if replaces_active {
             None
         } else {
@@ -139,11 +136,10 @@ impl Segments {
         Ok(())
     }
 
-    /// Creates a log file of at least `needed_bytes`, for a record that does not fit into the
-    /// current file.
+    /// Creates a segment of at least `needed_bytes`, for a frame that does not fit into the active
+    /// one.
     ///
-    /// The new file normally gets the next number. But if the current file has no records yet, the
-    /// new one replaces it, because crash recovery would take an empty file for the end of the log.
+    /// The new segment gets the next number, or the same number if it replaces an empty active one.
     fn create_next(
         &self,
         disk: &mut dyn Disk,
@@ -156,13 +152,11 @@ impl Segments {
         } else {
             self.active.number + 1
         };
-        // Choose the size of the new log file. It must have at least `needed_bytes`, to hold the
-        // record that is waiting to be written. We also prefer at least `segment_bytes_first`, so
-        // that later records fit too. `smallest` meets both conditions. If the disk has no room
-        // even for that, the loop below settles for `needed_bytes`.
-        let smallest = needed_bytes.max(options.segment_bytes_first);
+        // Prefer at least `segment_bytes_first`, so that later frames fit too. If the disk has no
+        // room even for that, the loop below settles for `needed_bytes`.
+        let preferred_min = needed_bytes.max(options.segment_bytes_first);
         let mut size = if is_space_low {
-            smallest
+            preferred_min
         } else {
             self.next_size(options).max(needed_bytes)
         };
@@ -171,9 +165,9 @@ impl Segments {
             match segment_file::prefill(disk, &segment, TEMPORARY_INLINE) {
                 Ok(()) => break segment,
                 Err(DiskError::Full) if size > needed_bytes => {
-                    // The disk is full, so retry with a log file of half the size, but at least
-                    // `smallest`. If even that size has failed, try exactly `needed_bytes`.
-                    let half = whole_pages(size / 2).max(smallest);
+                    // Retry with half the size, but at least `preferred_min`. If even that size has
+                    // failed, try exactly `needed_bytes`.
+                    let half = whole_pages(size / 2).max(preferred_min);
                     size = if half < size { half } else { needed_bytes };
                 }
                 Err(error) => return Err(error),
@@ -228,8 +222,8 @@ impl Segments {
     /// `through_index`, and its number is below `before_number`. Returns the number of deleted
     /// files.
     ///
-    /// As `before_number`, pass the number of the file that contains the log's newest record. That
-    /// file must stay even if its entries are not needed, because the record holds the current
+    /// As `before_number`, pass the number of the file that contains the log's newest frame. That
+    /// file must stay even if its entries are not needed, because that frame holds the current
     /// term, vote and commit index.
     pub(crate) fn drop_through(
         &mut self,
@@ -273,10 +267,9 @@ fn numbered_segment(options: &WalOptions, number: u64, capacity_bytes: u64) -> S
     Segment::new(number, salt, capacity_bytes)
 }
 
-/// Returns the size of the smallest log file that can hold a record of `frame_bytes`.
-///
-/// The size includes room for one more record header. When the log goes idle, it appends an empty
-/// record, from which crash recovery can tell that the preceding record was synced.
+/// Returns the size of the smallest segment that can hold a frame of `frame_bytes`. That includes
+/// room for the empty frame that an idle log appends, from which crash recovery can tell that the
+/// preceding frame was synced.
 pub(crate) fn segment_bytes(frame_bytes: u64) -> u64 {
     whole_pages(FRAMES_OFFSET + frame_bytes + FRAME_HEADER_BYTES as u64)
 }

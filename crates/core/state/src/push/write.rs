@@ -27,18 +27,14 @@ use crate::kv::KvRow;
 use crate::outcome::{Outcome, Refusal};
 use crate::store::{Tables, Writer};
 
-/// A large push (an atomic write of many keys) arrives in several parts. If the next part does not
-/// arrive within this time, the stored parts are dropped.
+/// The stored parts of a push are dropped if its next part does not arrive within this time.
 const PAUSE_MS_MAX: u64 = 60_000;
-/// A large push (an atomic write of many keys) arrives in several parts, which are stored until the
-/// last one is there. At most this many pushes can be incomplete at the same time.
+/// The maximum number of pushes that may be waiting for further parts at the same time.
 const INCOMPLETE_MAX: usize = 64;
-/// A large push (an atomic write of many keys) arrives in several parts, which are stored until the
-/// last one is there. This limits the total size of the stored parts of all pushes.
+/// The maximum total size of the stored parts of all pushes.
 ///
-/// The size includes key names, whereas `PUSH_BYTES_MAX` counts only the values of a push. The
-/// limit leaves room for four pushes of the maximum size, plus half as much again for their key
-/// names.
+/// The size includes key names, whereas `PUSH_BYTES_MAX` counts only values. The limit leaves room
+/// for four pushes of the maximum size, plus half as much again for their key names.
 const INCOMPLETE_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
 /// The maximum number of staged rollouts that may run at the same time.
 const RUNNING_MAX: usize = 8;
@@ -46,7 +42,8 @@ const RUNNING_MAX: usize = 8;
 const ENDED_MAX: usize = 16;
 /// The modify index that stands for a key that does not exist.
 const NO_SUCH_KEY: Index = Index(0);
-const INCOMPLETE: &str = "a part of the push is missing: it has paused for too long";
+/// The error for a push whose stored parts do not match what its sender expects.
+const PART_MISSING: &str = "a part of the push is missing: it has paused for too long";
 
 /// A command for a push, which writes many KV keys atomically, or for a staged rollout, which is a
 /// push that reaches the nodes in steps. Variants are appended, never reordered.
@@ -72,8 +69,7 @@ pub enum PushCommand {
         edits: Vec<Edit>,
         plan: Option<Arc<RolloutPlan>>,
     },
-    /// A staged rollout gives new KV values to more nodes in each step. This command records that
-    /// step number `step` of the rollout with the id `id` has succeeded, so that the next step can
+    /// Records that step number `step` of the rollout `id` has succeeded, so that the next step can
     /// begin. Steps are counted from 1.
     Pass { id: Index, step: u64 },
     /// Stops and undoes the staged rollout that is running for `prefix`. If `id` is given, the
@@ -86,8 +82,7 @@ pub enum PushCommand {
     /// Records, for each listed node, the KV prefixes that the node watches for new values. An
     /// empty set removes the node's record.
     Follow(Vec<(NodeName, BTreeSet<Key>)>),
-    /// The last command of an atomic write of many keys, which applies the whole write. It is the
-    /// check-and-set form of `Finish`: the write is refused if a key under `prefix` has changed
+    /// The check-and-set form of `Finish`: the push is refused if a key under `prefix` has changed
     /// after the index `cas`. Keys that are in use as locks do not count.
     FinishIf {
         id: u64,
@@ -152,14 +147,11 @@ pub(crate) fn apply(
     }
 }
 
-/// Applies one command of a bulk KV write, and returns the number of keys for the client's
-/// response.
+/// Applies one command of a push, and returns the number of keys for the client's response.
 ///
-/// - `Finish` and `FinishIf` submit the complete write, and return the number of keys that it
-///   changes. They do so even if the values are first tried on a few nodes (a staged rollout), and
-///   are stored only later.
-/// - `Stop` cancels a staged rollout, and returns the number of keys that get their old values
-///   back.
+/// - `Finish` and `FinishIf` return the number of keys that the push changes, even if a rollout
+///   writes them only later.
+/// - `Stop` returns the number of keys that get their old values back.
 /// - All other commands return 0.
 fn try_apply(
     writer: &mut Writer<'_>,
@@ -191,8 +183,7 @@ fn try_apply(
             plan,
             ..
         } => {
-            // A large write arrives in several `Part` commands, which are buffered in the state.
-            // Take them out of the buffer first, so that their memory is freed even if the write is
+            // Take the stored parts out first, so that their memory is freed even if the push is
             // refused below.
             let edits = take_edits(writer.tables, *id, prefix, *staged, edits)?;
             let allowed = rules::allow_push(writer.tables, prefix, command.cas());
@@ -214,13 +205,10 @@ fn try_apply(
             let is_named = |rollout: &Rollout| {
                 rollout.prefix == *prefix && id.is_none_or(|id| id == rollout.id)
             };
-            // This command stops a rollout (a KV change that reaches the nodes in steps). The
-            // explanation in `why` may quote a secret KV value, so it may be stored only as the
-            // rollout's error message, which ACLs guard strictly.
-            //
-            // Like any write, the command can also carry a comment for the KV history
-            // (`by.reason`), which more callers can read. The sender might have repeated the
-            // explanation there, so both branches below overwrite that comment.
+            // The explanation in `why` may quote a secret KV value, so it is stored only as the
+            // rollout's error message, which ACLs guard strictly. The sender may have repeated it
+            // in `by.reason`, which more callers can read in the KV history, so both branches
+            // overwrite that field.
             if let Some(rollout) = find_running(writer.tables, is_named) {
                 by.reason = rules::undo_reason(rollout.id);
                 Ok(stop(writer, rollout, why))
@@ -261,8 +249,7 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     let now_ms = tables.system.running_ms();
     let incomplete_pushes = tables.pushes.staged.clone();
     for (id, push) in incomplete_pushes.iter() {
-        // Drop this bulk write if too much time has passed since its latest part arrived.
-        // `push.wall_ms` is the time of that part, taken from the same clock as `now_ms`.
+        // `push.wall_ms` is the time of the latest part, taken from the same clock as `now_ms`.
         if now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX {
             tables.pushes.staged.remove(id);
         }
@@ -298,12 +285,11 @@ fn store_part(
     }
     let is_id_of_other_push = earlier_parts.is_none() && incomplete_pushes.contains_key(&id);
     if offset > stored_edits || is_id_of_other_push {
-        return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
+        return Err(Refusal::Invalid(PART_MISSING.to_owned()));
     }
 
-    // A large KV write arrives in several parts, which wait in `incomplete_pushes`. Take the
-    // earlier parts of this write out, and put them back only if the new part is accepted. A write
-    // that exceeds a size limit below is thus discarded, and does not keep using buffer space.
+    // Take the earlier parts out, and put them back only if the new part is accepted. A push that
+    // exceeds a size limit is thus discarded, and does not keep using buffer space.
     let mut push = incomplete_pushes.remove(&id).unwrap_or_default();
     push.prefix = prefix.clone();
     push.wall_ms = tables.system.running_ms();
@@ -330,10 +316,9 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
     Err(Refusal::Invalid(format!("a push has at most {limits}")))
 }
 
-/// Assembles a large KV write that has arrived in several log entries. Removes the key writes and
-/// deletions that are buffered under `id`, appends `last_edits`, and validates the result. Changes
-/// to keys that are in use as locks are dropped without an error, so that the write does not
-/// disturb the programs that hold those locks.
+/// Assembles a push: removes the edits that are stored under `id`, appends `last_edits`, and
+/// validates the result. Edits to keys that are in use as locks are dropped without an error, so
+/// that the push does not disturb the programs that hold those locks.
 fn take_edits(
     tables: &mut Tables,
     id: u64,
@@ -354,7 +339,7 @@ fn take_edits(
         .map(|staged| Arc::unwrap_or_clone(staged.edits))
         .unwrap_or_default();
     if edits.len() as u64 != expected_stored_edits {
-        return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
+        return Err(Refusal::Invalid(PART_MISSING.to_owned()));
     }
     edits.extend_from_slice(last_edits);
     let mut edits = check_edits(prefix, edits, |key| tables.kv.get(key))?;
@@ -468,14 +453,13 @@ fn begin(
         )));
     }
 
-    // A staged rollout of KV values stops if a node's health check turns critical. Remember the
-    // checks that are critical already, so that they do not stop it.
+    // A rollout stops if a node's health check turns critical. Remember the checks that are
+    // critical already, so that they do not stop it.
     let already_critical =
         critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
-    // If a node fails to apply the new values, its error message may quote KV values. `scope` is
-    // the key prefix that a caller must be allowed to read in order to see that message. Older
-    // versions of Tribune did not record it, and their log entries must give the same result when
-    // replayed. So leave it unset until the cluster has upgraded to the log format `LEVEL_SAFETY`.
+    // `scope` is the key prefix that a caller must be allowed to read in order to see the rollout's
+    // error message. Leave it unset below the log format `LEVEL_SAFETY`, so that entries of older
+    // versions give the same result when replayed.
     let scope = if writer.tables.has_safety_rules() {
         Some(prefix.clone())
     } else {
@@ -500,9 +484,8 @@ fn begin(
         witnesses: Arc::default(),
         scope,
     };
-    // Start the first step of the rollout. `advance` normally runs for a later log entry, and uses
-    // its last argument to tell its caller whom the KV history should name as the author. Here that
-    // is already `by`, so pass a clone and ignore what `advance` stores in it.
+    // Start the first step. `advance` may store the rollout's author in its last argument. `by` is
+    // that author already, so the clone can be discarded.
     advance(writer, rollout, &mut by.clone());
     Ok(keys)
 }
@@ -522,29 +505,23 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) {
     }
 
     rollout.begun.push(writer.index);
-    // A rollout gives new KV values to more nodes in each step of `rollout.plan`, without changing
-    // the KV store. After the planned steps, one extra step writes the values to the store. Check
-    // whether that extra step has just begun.
-    let is_writing_step = rollout.written().is_some();
-    if is_writing_step {
+    // The final step, which follows the plan's steps, writes the values to the KV store.
+    let is_final_step = rollout.written().is_some();
+    if is_final_step {
         by.clone_from(&rollout.by);
         let undo_edits = write_edits(writer, &rollout.edits);
         rollout.edits = Arc::new(undo_edits);
     }
-    // This rollout sends new KV values to more nodes in each step. Record which nodes have been
-    // sent the values so far, and which services they run. If one of those nodes or services later
-    // disappears from the catalog, the new values may be the cause.
-    //
-    // Older versions of Tribune did not record this, and their log entries must give the same
-    // result when replayed. So skip it until the cluster has upgraded to the log format
-    // `LEVEL_SAFETY`.
+    // Record the nodes that have been sent the new values, and their services: if one later
+    // disappears from the catalog, the values may be the cause. Skip this below the log format
+    // `LEVEL_SAFETY`, so that entries of older versions give the same result when replayed.
     if writer.tables.has_safety_rules() {
         witnesses::add(writer.tables, &mut rollout);
     }
     put(writer, rollout);
 }
 
-/// Aborts a staged rollout. If the rollout has already written its keys, their old values are
+/// Stops a staged rollout. If the rollout has already written its keys, their old values are
 /// restored, unless another write has changed one of the keys since. Returns the number of restored
 /// keys.
 fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
@@ -554,14 +531,10 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     }
 
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
-        // The rollout is being aborted after it has written its keys. It cannot put their previous
-        // values back, because that would overwrite an unrelated write to one of the keys. Build an
-        // error message that says so.
+        // Restoring the old values would overwrite an unrelated write to one of the keys.
         //
-        // If that unrelated write is also the reason for aborting (`cause`), mention it only once.
-        // Older versions of Tribune mentioned it twice. The message is part of the replicated
-        // state, so keep their wording until the cluster has upgraded to the log format
-        // `LEVEL_SAFETY`.
+        // If that write is also the `cause`, mention it only once. The message is replicated state,
+        // so below the log format `LEVEL_SAFETY` it keeps the repetition of older versions.
         let error = if conflict == cause && writer.tables.has_safety_rules() {
             format!("{cause}, so it is not undone")
         } else {
@@ -571,8 +544,7 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
         return 0;
     }
 
-    // Restore the old values of the keys. When `rollout` wrote its new values to the KV store, it
-    // replaced `rollout.edits` with the edits that undo that write, so applying those is enough.
+    // Since the rollout's final step, `rollout.edits` holds the edits that undo its write.
     let restored_keys = write_edits(writer, &rollout.edits).len();
     end(writer, rollout, Ending::Undone(cause.to_owned()));
     restored_keys
@@ -583,9 +555,8 @@ enum Ending {
     Completed,
     /// The staged rollout was stopped, and the keys have their old values.
     Undone(String),
-    /// The staged rollout was stopped after it had written its new values to the KV store. The old
-    /// values were not put back, because an unrelated write has since changed one of the keys. The
-    /// field is the error message.
+    /// The rollout was stopped after writing its keys. The old values were not put back, because an
+    /// unrelated write has since changed one of the keys.
     NotUndone(String),
 }
 
@@ -610,10 +581,8 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
     rollout.critical = Arc::default();
     rollout.witnesses = Arc::default();
     put(writer, rollout);
-    // If this rollout failed on a node, `put` has just stored that node's error message. The
-    // message can include the output of a program that read the KV values, and so may quote them.
-    // Values of keys whose history is turned off must not be kept, so erase the message if it might
-    // quote one.
+    // The rollout's error message can include a program's output, and so may quote KV values. Erase
+    // it if it might quote a key whose history is turned off, because such values must not be kept.
     errors::purge(writer.tables, None);
     evict_oldest_ended(writer.tables);
 }
@@ -629,20 +598,18 @@ fn evict_oldest_ended(tables: &mut Tables) {
     if ended.len() > ENDED_MAX
         && let Some((ended_at, id)) = ended.iter().min()
     {
-        // Remove the oldest finished rollout. A blocking query for rollouts reports the highest
-        // index among them, and the removal must not lower that index. `floor` is the minimum that
-        // such a query reports, so set it to the index at which the removed rollout ended.
+        // A blocking query for rollouts reports the highest index among them, but at least `floor`.
+        // Set `floor`, so that the removal does not lower the reported index.
         pushes.floor = *ended_at;
         pushes.rollouts.remove(id);
     }
 }
 
-/// Stores `rollout`, the state of a KV change that is delivered to the nodes in steps.
+/// Stores `rollout`, and updates `rollout.scope`, the key prefix that a caller must be allowed to
+/// read in order to see the rollout's error message.
 ///
-/// This also updates `rollout.scope`, the key prefix that a caller must be allowed to read in order
-/// to see the rollout's error message. That message can come from a node, and can quote any key
-/// that the node watches. So if the scope is `app/db/` and some node watches `app/`, the scope is
-/// widened to `app/`.
+/// That message can come from a node, and can quote any key that the node watches. So if the scope
+/// is `app/db/` and some node watches `app/`, the scope is widened to `app/`.
 fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
     if let Some(scope) = &mut rollout.scope {
         let watched_prefixes = writer
@@ -651,15 +618,12 @@ fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
             .follows
             .values()
             .flat_map(|prefixes| prefixes.iter());
-        // If a node fails to load changed KV keys, its error message can quote any value under the
-        // watched prefix that contains those keys. A caller must be allowed to read the prefix
-        // `scope` in order to see that message. So if a watched prefix contains `scope`, widen
-        // `scope` to that prefix. `min` finds the widest one, because a prefix sorts before its
-        // extensions.
-        let shortest = watched_prefixes
+        // `min` finds the widest watched prefix that contains `scope`, because a prefix sorts
+        // before its extensions.
+        let widest = watched_prefixes
             .filter(|prefix| scope.0.starts_with(&prefix.0))
             .min();
-        *scope = shortest.unwrap_or(scope).clone();
+        *scope = widest.unwrap_or(scope).clone();
     }
     writer
         .tables

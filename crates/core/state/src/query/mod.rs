@@ -144,20 +144,15 @@ impl Query {
     }
 }
 
-/// The two indexes that matter for a blocking query. `answer` is reported to the client, as in
-/// `Answer::index`. `change` is compared with the index that the client sent, to decide whether the
-/// query stops waiting.
-///
-/// For some queries, `answer` also rises when rows outside the result change. `change` then stays
-/// lower, so that the query does not wake up needlessly.
+/// The two indexes that matter for a blocking query: the one to report, and the one that decides
+/// whether the query stops waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change
     /// unless this index changes too.
     pub answer: Index,
-    /// The index of the last change that should wake a blocking query. It can be lower than the
-    /// index that is reported to the client (the field `answer`). For some queries, the reported
-    /// index also rises when rows outside the result change, which is no reason to wake.
+    /// The index of the last change that should wake a blocking query. It can be lower than
+    /// `answer`, which for some queries also rises when rows outside the result change.
     pub change: Index,
 }
 

@@ -1,13 +1,13 @@
-//! Refuses local writes to rows that are copied from another datacenter. The check runs when an
-//! entry is applied, because a write may have been admitted just before this datacenter gave up the
-//! ownership of the rows.
+//! Refuses local writes to rows that are copied (replicated) from another datacenter, their source.
+//! The check runs when an entry is applied, because a write may have been admitted just before this
+//! datacenter gave up the ownership of the rows.
 //!
-//! A *stream* copies one *scope* (the ACL rows, the configuration entries, or the keys under a
-//! prefix) from a source datacenter. A *conflict* is a recorded difference between a local row and
-//! its source, which an operator settles. A row that is *only here* was never at the source.
-//!
-//! A stream is *guarded* if its rows are read-only. A stream from an older version of Tribune
+//! A *stream* copies one *scope*: the ACL rows, the configuration entries, or the keys under a
+//! prefix. It is *guarded* if its rows are read-only. A stream from an older version of Tribune
 //! usually is not, because it stores its rows with ordinary writes.
+//!
+//! A *conflict* is a recorded difference from the source, which an operator settles. A row that is
+//! *only here* was never at the source, and clients may delete such a key or ACL row to clean up.
 
 use super::{CopiedRow, CopyCommand, CopyScope, CopyTables, RowFamily, RowId};
 use crate::acl::AclCommand;
@@ -28,10 +28,8 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
 
     match command {
         Command::Acl(AclCommand::BuiltIn(row)) if row.is_global() => {
-            // A secondary datacenter normally may not write global ACL objects, because it
-            // replicates them from the primary. But a new secondary must create the built-in
-            // objects, such as the anonymous token, to initialise its ACL system. So allow that
-            // until the initialisation is done.
+            // A new secondary datacenter must create the built-in objects, such as the anonymous
+            // token, to initialise its ACL system. Allow that until the initialisation is done.
             if !tables.acl.is_initialized() {
                 return None;
             }
@@ -49,9 +47,8 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
             refuse_if_copied(copies, &CopyScope::Access)
         }
         Command::Entries(command) => {
-            // Configuration entries that are replicated from another datacenter are read-only here.
-            // The exception is an entry that is known to differ between the two datacenters: an
-            // operator may write it to resolve the difference.
+            // An operator may write a copied configuration entry that is known to differ from its
+            // source, in order to settle that conflict.
             let keys = command
                 .put
                 .iter()
@@ -108,11 +105,8 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    // An operator's `Adopt` command writes a secondary datacenter's rows into the datacenter that
-    // owns them. Refuse it if this datacenter only replicates one of those rows.
-    //
-    // Some replicated rows accept ordinary writes, because replication from older versions of
-    // Tribune needs that. Replication never sends `Adopt`, so those rows need no exception here.
+    // Unguarded streams count too. They accept ordinary writes for replication from older versions
+    // of Tribune, but replication does not send `Adopt`.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
@@ -122,12 +116,11 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
     }))
 }
 
-/// Returns a refusal if `command` would change keys under `prefix`. Those keys are read-only,
-/// because they are replicated from the datacenter `source`.
+/// Returns a refusal if `command` would change keys under `prefix`, which are copied from the
+/// datacenter `source`.
 ///
-/// The prefix can also hold leftover local keys that `source` never had, for example from before
-/// replication was set up. Clients may delete those keys in order to clean up. `is_only_here`
-/// returns true for them.
+/// `is_only_here` returns true for leftover local keys that `source` never had, for example from
+/// before replication was set up. Clients may delete those.
 pub fn refuse_copied_keys(
     kv: &KvTables,
     command: &Command,
@@ -184,8 +177,7 @@ fn copied_prefix_message(prefix: &Key, source: &str) -> String {
 /// are still allowed.
 struct CopiedPrefix<'a> {
     prefix: &'a Key,
-    /// Returns true for a key that exists only in this datacenter. That means that the datacenter
-    /// from which the keys under `prefix` are replicated has never had it.
+    /// Returns true for a key that the source datacenter has never had.
     is_only_here: &'a dyn Fn(&RowId) -> bool,
 }
 
@@ -213,32 +205,23 @@ impl CopiedPrefix<'_> {
         }
     }
 
-    /// Returns true if a client may delete all keys under `tree`. Call this only if `tree` overlaps
-    /// `self.prefix`, whose keys are replicated from another datacenter and are read-only here.
-    ///
-    /// The prefix can also hold leftover local keys that never existed in the other datacenter.
-    /// Those keys may be deleted. If `tree` contains any other key under `self.prefix`, the whole
-    /// delete is refused.
+    /// Returns true if a client may delete all keys under `tree`, which must overlap the copied
+    /// prefix. One key that may not be deleted makes the whole delete fail.
     fn may_delete_overlapping_tree(&self, kv: &KvTables, tree: &Key) -> bool {
-        // Only the keys that are under both `tree` and `self.prefix` matter here. One of these
-        // prefixes starts with the other, so those are the keys under the longer one. `max` finds
-        // the longer prefix, because it sorts last.
+        // The keys under both `tree` and `self.prefix` are those under the longer of the two. `max`
+        // finds the longer prefix, because it sorts last.
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // The keys under `self.prefix` are replicated from another datacenter, and are read-only. A
-        // client may delete only keys that the other datacenter never had, such as those from
-        // before replication was set up. A recursive delete that matches no key cleans up nothing,
-        // so refuse it like any other write under the prefix. The call to `rows.all` below would
-        // allow it.
+        // A recursive delete that matches no key cleans up nothing, so refuse it like any other
+        // write under the copied prefix. `rows.all` below would allow it.
         if is_empty && self.contains(&tree.0) {
             return false;
         }
         rows.all(|row| self.may_delete(row.key()))
     }
 
-    /// Returns false if the transaction operation `op` would change a key that is read-only because
-    /// it is replicated from another datacenter.
+    /// Returns false if the transaction operation `op` would change a read-only key.
     fn may_run(&self, kv: &KvTables, op: &TxnOp) -> bool {
         match op {
             TxnOp::Kv(KvOp::Write(write)) => self.may_write(kv, write),

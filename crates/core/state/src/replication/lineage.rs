@@ -16,12 +16,10 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
 
-/// Identifies one write across all datacenters, by its log index and its epoch. An epoch is a
-/// stretch of one cluster's log, and has a random id. Each election, restore or recovery begins a
-/// new epoch.
+/// Identifies one write across all datacenters, by its epoch and its log index. The index alone is
+/// not enough, because a cluster that loses writes reuses their indexes.
 ///
-/// This type is also used to say how far replication has got. It then identifies the last write
-/// that one datacenter has replicated from another.
+/// This type also says how far replication has got, by naming the last replicated write.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -36,11 +34,8 @@ impl EpochIndex {
     }
 }
 
-/// Datacenters identify a write by its log index and by a 64-bit epoch id, which changes with each
-/// Raft leader. This mask selects the low 32 bits of that id, called the era.
-///
-/// The era stays the same from leader to leader, and changes only when the cluster is restored or
-/// recovered. The high 32 bits tell the leaders of one era apart.
+/// Selects the era, which is the low 32 bits of an epoch id. The high 32 bits tell the epochs of
+/// one era apart.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// A period in a cluster's history. It begins when the cluster is created, restored from a backup
@@ -53,23 +48,16 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// For replication, a write is identified by its index and by a random id of the Raft leader
-    /// that made it. The index alone is not enough, because a cluster that loses writes reuses
-    /// their indexes.
-    ///
-    /// To save space, only the ids of recent leaders are remembered. This returns the single id
-    /// that replaces the ids of all older leaders in this era. An era is the time from one restore
-    /// or recovery to the next.
+    /// Returns the single id under which the old epochs of this era are merged to save space.
     pub(super) fn folded_epoch(self) -> u64 {
         let high_bits_all_ones = !ERA_MASK;
         high_bits_all_ones | self.0
     }
 
-    /// Builds the id by which other datacenters identify the writes of a new Raft leader. The high
-    /// 32 bits come from `random`. The low 32 bits are `self`, which stays the same until the
-    /// cluster is next restored or recovered.
+    /// Builds the epoch id for a new Raft leader, with the high 32 bits from `random` and this era
+    /// in the low 32 bits.
     ///
-    /// The highest bit is always zero, so that the result cannot equal the reserved id from
+    /// The highest bit is zero, so that the result cannot equal the reserved id from
     /// `folded_epoch`, whose high bits are all ones.
     pub(super) fn leader_epoch(self, random: u64) -> u64 {
         let without_highest_bit = random >> 1;
@@ -84,21 +72,17 @@ pub struct RowVersion {
     pub created: EpochIndex,
     /// The most recent write to the row.
     pub changed: EpochIndex,
-    /// Marks a row that has diverged between datacenters. If two datacenters have made conflicting
-    /// edits to a row, the replicating one may keep its own content until an operator decides. It
-    /// then stores a random number here, which later versions of the row inherit. The number is
-    /// zero if that has never happened.
+    /// A random number that marks a row as diverged, or zero. It is set when a datacenter keeps its
+    /// own content in a conflict, and later versions of the row inherit it.
     ///
-    /// The datacenter's version vector still includes the write that it has rejected. Other
-    /// datacenters would conclude that the kept row is newer, and would overwrite their rows with
-    /// it. A number that differs from the one in their own row tells them that the two rows
-    /// conflict.
+    /// That datacenter's version vector still includes the rejected write, so other datacenters
+    /// would take the kept row for newer and overwrite theirs. A differing `branch` tells them that
+    /// the two rows conflict.
     pub branch: u64,
 }
 
-/// Summarizes which writes a datacenter has made or replicated. Every write carries an epoch id,
-/// which changes with each election, restore or recovery in the datacenter that made it. This maps
-/// each epoch id to the highest log index seen.
+/// Summarizes which writes a datacenter has made or replicated, by mapping each epoch id to the
+/// highest log index seen in that epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct VersionVector(pub SortedMap<u64, Index>);
@@ -106,44 +90,29 @@ pub struct VersionVector(pub SortedMap<u64, Index>);
 impl VersionVector {
     /// True if this version vector includes `write`.
     ///
-    /// A write is identified by its index and by the random id of the Raft leader that made it. To
-    /// save space, the ids of all but the most recent leaders are replaced with one shared id,
-    /// `folded_epoch`. If `write` or this vector uses the shared id, the exact leader is unknown,
-    /// and only the indexes are compared.
+    /// If the write's epoch has been folded, in `write` or in this vector, only the era and the
+    /// index are compared. That can be wrong if servers were restarted from old disk images and
+    /// reused the index. ADR 34 in `docs/adr` accepts this risk for such old writes.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // To save space, a cluster eventually forgets which of its former Raft leaders made
-            // which write. That has happened to `write`, so only its index and its era (the period
-            // between two restores or recoveries) are known. Return true if this version vector has
-            // reached that index under any leader of the same era.
-            //
-            // The result can be wrong if servers were restarted from old disk images, and used the
-            // index again for another write. That risk is accepted for such old writes (see ADR 34
-            // in `docs/adr`).
+            // The write's exact epoch is forgotten, so accept any epoch of the same era.
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
-        // Check whether this version vector has reached the write's index under the id of the Raft
-        // leader that made the write. The entry of a different leader would prove nothing, because
-        // that leader may have lost the write and reused its index.
-        //
-        // To save space, the entries of very old leaders are merged under the id `folded_epoch`.
-        // The write's leader may be one of them, so check that entry too. A lost write can go
-        // unnoticed there, which ADR 34 accepts for such old writes.
+        // The entry of another epoch would prove nothing, because its leader may have lost the
+        // write and reused the index. But the write's epoch may have been merged into
+        // `folded_epoch`.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 
     /// True if this version vector has reached at least the log index `index` in the given epoch.
-    /// An epoch is a stretch of one cluster's log, normally the entries of one Raft leader.
     fn reaches(&self, epoch: u64, index: Index) -> bool {
         self.0.get(&epoch).is_some_and(|last| *last >= index)
     }
 
-    /// Returns the entries of this version vector. Each is the id of an epoch, together with the
-    /// highest log index that the vector includes from that epoch. An epoch is the part of one
-    /// cluster's log between two elections, restores or recoveries.
+    /// Returns the last write that this version vector includes from each epoch.
     fn last_writes(&self) -> impl Iterator<Item = EpochIndex> {
         self.0.iter().map(|(epoch, index)| EpochIndex {
             epoch: *epoch,
@@ -180,13 +149,10 @@ impl Lineage {
             .any(|(scope, vector)| scope.has(id) && vector.has(write))
     }
 
-    /// Finds the writes that the datacenter described by `self` has seen, and the one described by
-    /// `other` has not. Returns the ids of the Raft leaders that made those writes.
+    /// Returns the epoch ids of the writes that `self` includes and `other` does not.
     ///
-    /// A `Lineage` has a separate version vector for each set of rows, such as the ACL objects or
-    /// one key prefix. This function does not keep those sets apart, so a vector for one set could
-    /// hide a write that is missing from another. To avoid that, first limit both arguments to the
-    /// same set with `within`.
+    /// First limit both arguments to the same scope with `within`. This function does not keep
+    /// scopes apart, so the vector of one scope could hide a write that is missing from another.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let last_writes = self.0.values().flat_map(VersionVector::last_writes);
         last_writes
@@ -217,10 +183,8 @@ impl Lineage {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
         };
-        // While token replication is off, this datacenter records its progress only in the version
-        // vector for `CopyScope::Policies`. The vector for `CopyScope::Access` advances only when
-        // tokens are replicated too. So if the `Policies` vector is ahead, this datacenter may be
-        // missing changes to tokens.
+        // While token replication is off, only the vector for `Policies` advances. If it is ahead
+        // of the vector for `Access`, changes to tokens may be missing.
         let with_tokens = self.0.get(&CopyScope::Access);
         policies
             .last_writes()
@@ -247,8 +211,7 @@ impl Lineage {
         }
     }
 
-    /// Records that the writes in the version vector `more` have been seen. `scope` is the set of
-    /// rows to which this applies, such as the ACL objects or the keys under one prefix.
+    /// Records that the writes in the version vector `more` have been seen for the rows in `scope`.
     pub(super) fn learn(&mut self, scope: CopyScope, more: &VersionVector) {
         for (epoch, index) in &more.0 {
             let vector = self.0.entry(scope.clone()).or_default();
@@ -257,12 +220,8 @@ impl Lineage {
         }
     }
 
-    /// Shrinks the version vectors, which record the highest log index that was seen from each Raft
-    /// leader of each datacenter.
-    ///
-    /// A datacenter eventually merges the log ranges of its old leaders into one range with a
-    /// shared id. Once a vector has an entry for that merged range, the separate entries of the
-    /// leaders within the range are redundant. This function removes them.
+    /// Shrinks the version vectors, by removing each epoch whose writes are already covered by the
+    /// entry for its era's folded epoch.
     pub(super) fn forget_folded_epochs(&mut self) {
         for vector in self.0.values_mut() {
             vector.forget_folded_epochs();

@@ -39,11 +39,6 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // Decide whether this datacenter issued the token, and so must revoke it when the auth method
-    // is deleted. `created` identifies the write that created the token. It contains an era, a
-    // random id that a cluster keeps until its next restore or recovery. The era thus shows which
-    // datacenter made the write.
-    //
     // Check for the primary's current era first. A secondary that was restored from the primary's
     // backup lists the primary's eras among its own, and would otherwise conclude that it had
     // issued the primary's tokens.
@@ -79,13 +74,9 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
-    // Find out whether the token was issued before its auth method was deleted. If it was issued
-    // later, it comes from a new method with the same name, and is valid.
-    //
-    // Comparing timestamps can fail, because the leader's clock may have been ahead when the token
-    // was issued. So also ask whether this datacenter has revoked the token before, as deleting the
-    // method would have done. Replication from the primary can deliver a revoked token again, and
-    // it must stay revoked whatever its timestamp says.
+    // A token issued after the deletion comes from a new method with the same name, and is valid.
+    // But the leader's clock may have been ahead when a token was issued, so one that was revoked
+    // here before stays revoked, whatever its timestamp says.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
     predates_deletion && was_issued_here(copies, token)
@@ -116,9 +107,8 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
 ///
 /// Returns the accessor ids of those tokens. The caller must delete them locally.
 pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<String> {
-    // Only a secondary datacenter has to ask the primary to revoke tokens, because the primary
-    // deletes its tokens directly. `guarded` identifies a secondary: it returns `Some` if the ACL
-    // objects here are read-only replicas.
+    // The primary deletes its tokens directly. A secondary is recognised by its ACL objects being
+    // read-only replicas, which is what `guarded` checks.
     let is_secondary = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     if !is_secondary || ignores_deleted_methods(writer) {
         return Vec::new();
@@ -129,10 +119,8 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
         if let RowId::Acl(_, accessor) = &id {
             accessors.push(accessor.clone());
         }
-        // `token` was issued by the deleted auth method. The caller deletes it here, but the
-        // primary datacenter must delete it too. So record a conflict of the kind `OnlyThere`,
-        // which says that the token exists only in the primary. This datacenter's leader looks for
-        // such conflicts, and keeps asking the primary to delete their tokens.
+        // Record that the token exists only in the primary. This datacenter's leader looks for such
+        // conflicts, and keeps asking the primary to delete their tokens.
         let conflict = Conflict {
             kind: ConflictKind::OnlyThere,
             other: Some(token),
@@ -144,10 +132,8 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
     accessors
 }
 
-/// When an auth method is deleted, the deletion is normally recorded in the tables for replication,
-/// so that other datacenters revoke the method's tokens too. Returns true if no such record can be
-/// written yet. That is the case while the log format is older than `LEVEL_EXPIRY`, or before those
-/// tables are initialized.
+/// True if the deletion of an auth method cannot be recorded yet, because the log format is older
+/// than `LEVEL_EXPIRY` or the replication tables are not initialized.
 fn ignores_deleted_methods(writer: &Writer<'_>) -> bool {
     writer.tables.system.level < LEVEL_EXPIRY || !writer.tables.copies.has_begun()
 }
@@ -165,15 +151,12 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
     deleted.insert(method, now_ms);
 }
 
-/// Call this after an operator has resolved a replication conflict by copying `row` from a
-/// secondary datacenter into the primary. It does nothing unless `row` is a global token from a
-/// login with an auth method.
+/// Records the issuer of `row` as unknown, if it is a global login token. Call this after an
+/// operator has copied `row` from a secondary datacenter into the primary.
 ///
-/// When a datacenter deletes an auth method, it revokes only the tokens that it has issued. The
-/// copied token looks as if the primary had issued it, so the datacenter in which the user logged
-/// in would never revoke it. This function therefore records the issuer as unknown. Deleting an
-/// auth method of that name in any datacenter then revokes the token, which is safer than never
-/// revoking it.
+/// The token would otherwise look as if the primary had issued it, and its real issuer would never
+/// revoke it. With an unknown issuer, deleting an auth method of that name in any datacenter
+/// revokes the token.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -187,9 +170,7 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
             index,
         },
         changed: copies.own_write(RowFamily::Access, index),
-        // A nonzero `branch` would tell other datacenters that this row has diverged from theirs,
-        // and must not overwrite it. An operator has just resolved the conflict by choosing this
-        // row, so use 0.
+        // Zero means that the row has not diverged: the operator has just resolved the conflict.
         branch: 0,
     };
     copies.versions.insert(row.id(), (version, index));
@@ -216,11 +197,8 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
-            // The backup did not record which datacenter issued this token, so store that in
-            // `copies.versions`. The record includes the index at which it was stored. If the token
-            // has a higher create or modify index, `with_version` concludes that the token was
-            // rewritten since, and disregards the record. To prevent that, use the higher of the
-            // token's two indexes.
+            // `with_version` disregards a stored version if the token's create or modify index is
+            // above `stored_at`, so use the higher of the two.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

@@ -55,10 +55,9 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     // replicated. If this cluster has lost that write, or was restored after it, ignore
     // `query.after` and send all rows.
     let after = query.after.filter(|after| epochs.continues_from(*after));
-    // Another server of this cluster may have sent the asking datacenter writes that this server
-    // has not applied yet. This server then has nothing new to send, so the blocking query keeps
-    // waiting. If the query times out, its reply has older rows. That does no harm, because the
-    // asking datacenter ignores writes that it has already seen.
+    // Another server of this cluster may have sent writes that this one has not applied yet. The
+    // query then keeps waiting. If it times out, the reply has older rows, which is harmless
+    // because the asking datacenter ignores writes that it has already seen.
     let is_behind = after.is_some_and(|after| after.index > head.position.index);
     // `None` means that the changes cannot be listed: the position is unusable, lies ahead of this
     // server, or is older than the remembered changes. The reply then falls back to all rows.
@@ -72,11 +71,8 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         }
         _ => true,
     };
-    // Another datacenter is running a blocking query to replicate rows from this server. The query
-    // returns as soon as `index` is above `asked_index`, so report a higher index if there is news.
-    // The exception is a lagging server (`is_behind`): another server of this cluster has already
-    // sent newer data. Reporting `asked_index` then keeps the query waiting until this server
-    // catches up.
+    // An index above `asked_index` ends the blocking query. A server that is behind keeps the query
+    // waiting until it has caught up.
     let index = if has_news && !is_behind {
         head.position.index.max(next_index)
     } else {
@@ -95,13 +91,7 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         history_off: Vec::new(),
     };
     match (query.detail, changed_ids) {
-        (CopyDetail::OwnToken, _) => {
-            if let Some(token) =
-                view.copied_row(&RowId::acl(AclKind::Token, permissions.accessor()))
-            {
-                changes.rows.push(token);
-            }
-        }
+        (CopyDetail::OwnToken, _) => add_own_token(view, permissions, &mut changes),
         (CopyDetail::Position, _) => {}
         _ if !has_news => {}
         (CopyDetail::Changes, Some(ids)) => add_rows(view, ids, &mut changes),
@@ -118,77 +108,70 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     (index, Body::Copies(Some(changes.into())))
 }
 
-/// Builds the metadata for a reply to a datacenter that replicates the rows in `scope` from this
-/// one. The metadata contains:
-///
-/// - how far this datacenter's log has got;
-/// - version vectors of the writes that this datacenter has made or replicated;
-/// - the datacenters from which this one replicates the same rows in turn.
+/// Builds the metadata for a reply about the rows in `scope`: how far this datacenter's log has
+/// got, which writes it has seen, and where it replicates the same rows from.
 fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let tables = view.copies();
     let family = scope.family();
-    let line = tables.lines.of(family);
-    // Tell the datacenter that replicates from this one the index of our latest write. Use the last
-    // write to the requested kind of rows, and not the last log entry.
-    //
-    // The last log entry could be the empty entry of a new Raft leader. Datacenters identify a
-    // write by its index and by a random id of its leader, because lost writes can cause an index
-    // to be reused. An empty entry cannot hold that id, so it appears to belong to the previous
-    // leader until a later entry records the id. We could thus report the same index under two
-    // different ids.
-    let last_write = match family {
-        // Find the index of the latest write to KV keys. `line.log.last` is raised only by events
-        // such as a restore, and not by ordinary KV writes, so also take the index of the KV table.
-        // Erasing old values from the KV history (`erased_at`) counts as a write too, because other
-        // datacenters must replicate the erasure.
-        RowFamily::Keys => line
-            .log
-            .last
-            .max(view.kv().newest_index())
-            .max(tables.erased_at),
-        RowFamily::Access | RowFamily::Entries => line.log.last,
-    };
-    let position_index = match family {
-        // The asking datacenter will send this index back, to get the keys that have changed since.
-        // Those are looked up in a buffer that holds only the most recent changes. So report the
-        // newest log index. The index of the last KV write may be much older, and might soon fall
-        // out of that buffer.
+    let epochs = &tables.lines.of(family).epochs;
+    let last_write = last_write_index(view, family);
+    SourceHead {
+        position: epochs.write_at(position_index(view, family, last_write)),
+        lineage: tables.lineage(scope, last_write),
+        epochs: epochs.first_of_each_era(),
+        origins: origins(view, family),
+        upstream: upstream_datacenters(view, scope),
+    }
+}
+
+/// Returns the index of the latest write to the rows of `family`.
+///
+/// The last log entry would not do, because it can be the empty entry of a new Raft leader. That
+/// entry appears to belong to the previous epoch until a later one records the new epoch's id, so
+/// the same index could be reported under two ids.
+fn last_write_index(view: &View, family: RowFamily) -> Index {
+    let tables = view.copies();
+    let log = &tables.lines.of(family).log;
+    match family {
+        // Events such as a restore raise `log.last`, but ordinary KV writes do not. Erasing old
+        // values counts as a write too, because other datacenters must replicate the erasure.
+        RowFamily::Keys => log.last.max(view.kv().newest_index()).max(tables.erased_at),
+        RowFamily::Access | RowFamily::Entries => log.last,
+    }
+}
+
+/// Returns the index that the asking datacenter will send back to get the later changes.
+fn position_index(view: &View, family: RowFamily, last_write: Index) -> Index {
+    match family {
+        // Changed keys are looked up in the journal, a buffer of the most recent changes. Report
+        // the newest log index, because that of the last KV write might soon fall out of it.
         RowFamily::Keys => view.index(),
-        // A datacenter that replicates ACL objects or configuration entries waits in a blocking
-        // query until this index increases. The newest log index would wake that query on every
-        // unrelated write. So use the index of the latest event that the datacenter must hear
-        // about:
-        //
-        // - A local write to these rows (`last_write`).
-        // - A change that requires it to fetch all rows again (`line.log.floor`).
-        // - A restore or recovery (`index_min`).
-        // - An election (`epoch_start`), because each leader identifies its writes by a new id.
+        // The newest log index would wake the blocking query on every unrelated write. So report
+        // the latest event that the asking datacenter must hear about.
         RowFamily::Access | RowFamily::Entries => {
+            let line = view.copies().lines.of(family);
+            let must_fetch_all_at = line.log.floor;
+            let restored_or_recovered_at = view.tables().index_min();
             let epoch_start = line.epochs.present_start();
             last_write
-                .max(line.log.floor)
-                .max(view.tables().index_min())
+                .max(must_fetch_all_at)
+                .max(restored_or_recovered_at)
                 .max(epoch_start)
         }
-    };
+    }
+}
 
-    // The datacenters from which this one copies rows of `scope`, directly or through others.
+/// Returns the datacenters from which this one copies rows of `scope`, directly or through others.
+fn upstream_datacenters(view: &View, scope: &CopyScope) -> Vec<String> {
     let mut upstream = Vec::new();
-    for (copied_scope, stream) in &tables.streams {
+    for (copied_scope, stream) in &view.copies().streams {
         let overlaps = copied_scope.shared_with(scope).is_some();
         if overlaps {
             upstream.push(stream.settings.source.clone());
             upstream.extend_from_slice(&stream.upstream);
         }
     }
-
-    SourceHead {
-        position: line.epochs.write_at(position_index),
-        lineage: tables.lineage(scope, last_write),
-        epochs: line.epochs.first_of_each_era(),
-        origins: origins(view, family),
-        upstream,
-    }
+    upstream
 }
 
 /// Returns ids that identify this cluster, such as its cluster id or the ids of its CA roots.
@@ -212,12 +195,8 @@ fn origins(view: &View, family: RowFamily) -> Vec<String> {
     }
 }
 
-/// True if a datacenter that replicates from this one should get a reply even though no row has
-/// changed. The reply then only updates that datacenter's position, which is the point in our log
-/// from which it continues. `since` is its current position.
-///
-/// For example, a position consists of an index and an id for the current leadership term. After an
-/// election the id is outdated, so a new position must be sent.
+/// True if the asking datacenter needs a new position even though no row has changed, for example
+/// because an election has begun a new epoch. `since` is its current position.
 fn has_position_moved(
     view: &View,
     query: &CopyQuery,
@@ -229,18 +208,14 @@ fn has_position_moved(
     }
     match query.scope.family() {
         RowFamily::Keys => {
-            // None of the replicated keys has changed, but other writes keep filling this server's
-            // limited buffer of recent changes. If the replicating datacenter's position (`since`)
-            // dropped out of that buffer, the datacenter would have to fetch all keys again. So
-            // send it a newer position each time half of the buffer has been overwritten. `turned`
-            // is the index at which that last happened.
-            let subscribers_woken_at = view.journal().turned;
-            // Each reply also names the datacenters from which we replicate in turn. So a
-            // datacenter that is waiting for changed keys needs a new reply when our replication
-            // setup changes. `reconciled_at` is the index at which we last changed which datacenter
-            // we regard as the primary, or which data we replicate from others.
+            // If `since` dropped out of the journal of recent changes, the asking datacenter would
+            // have to fetch all keys again. So send a newer position each time half of the journal
+            // has been overwritten.
+            let half_overwritten_at = view.journal().turned;
+            // Each reply also names the upstream datacenters, so a change of the replication setup
+            // needs a new reply too.
             let replication_changed_at = view.copies().reconciled_at;
-            subscribers_woken_at.max(replication_changed_at) > since.index
+            half_overwritten_at.max(replication_changed_at) > since.index
         }
         _ => head.position.index > since.index,
     }
@@ -286,6 +261,14 @@ fn changed_keys(view: &View, prefix: &Key, since: Index) -> Option<SortedMap<Row
     Some(ids)
 }
 
+/// Adds the caller's own ACL token to the reply, if that token exists.
+fn add_own_token(view: &View, permissions: &Permissions, changes: &mut SourceChanges) {
+    let id = RowId::acl(AclKind::Token, permissions.accessor());
+    if let Some(token) = view.copied_row(&id) {
+        changes.rows.push(token);
+    }
+}
+
 /// Adds each row in `ids` to the reply, or its deletion if the row no longer exists.
 fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChanges) {
     for (id, index) in ids {
@@ -299,12 +282,9 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
 
 /// Adds all rows in `scope` to the reply `changes`, along with the recent deletions.
 ///
-/// Tribune keeps a history of the old values of KV keys. An operator can erase that history or
-/// disable it for a prefix, and the replicating datacenter must do the same. So if `scope` is a KV
-/// prefix, the reply also says what was erased, and where the history is disabled.
-///
-/// A reply with only the changed rows does not need that information. After an operator erases or
-/// disables history, the next request for changes is answered with all rows.
+/// For a KV prefix, the reply also says where old values were erased and where their history is
+/// turned off, because the asking datacenter must do the same. Partial replies do not need that:
+/// after such a command, the next request is answered with all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;
@@ -338,10 +318,8 @@ fn add_purges(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(RowFamily::Keys);
     for (target, index) in view.copies().purges.iter() {
         if target.overlaps(prefix) {
-            // An operator has erased the old values under `target`, and the datacenter that
-            // replicates `prefix` from us must erase them too. It must not touch its keys outside
-            // `prefix`, so send it the narrower of the two prefixes. That one sorts last, as `a/b/`
-            // sorts after `a/`, so `max` returns it.
+            // Send the narrower of the two prefixes, because the asking datacenter must not erase
+            // values outside `prefix`. `max` returns it, as `a/b/` sorts after `a/`.
             let key = prefix.max(&target.key).clone();
             let write = line.epochs.write_at(*index);
             changes.purges.push((KeyOrPrefix { key, ..*target }, write));
@@ -349,8 +327,7 @@ fn add_purges(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     }
 }
 
-/// Tribune keeps old values of KV keys, but that can be turned off for a prefix. This adds to
-/// `changes` each prefix within `prefix` for which it is turned off.
+/// Adds to `changes` each prefix within `prefix` for which no old KV values are kept.
 fn add_prefixes_without_history(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     if view.history().is_off(&prefix.0) {
         changes.history_off.push(prefix.clone());

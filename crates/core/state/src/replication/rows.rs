@@ -90,11 +90,8 @@ impl CopyScope {
         if !overlaps {
             return None;
         }
-        // `self` and `other` each select a set of rows. When two of these sets overlap, one always
-        // contains the other, so their intersection is the narrower one. In the `Ord` order of
-        // `CopyScope`, the narrower one is the greater. For example, the prefix `a/b/` is greater
-        // than `a/`, and `Policies` (policies and roles) is greater than `Access` (which adds
-        // tokens).
+        // Of two overlapping scopes, one contains the other, and the narrower one sorts last. For
+        // example, the prefix `a/b/` sorts after `a/`, and `Policies` after `Access`.
         Some(self.max(other).clone())
     }
 }

@@ -30,13 +30,7 @@ const END_OF_LOG: Index = Index(u64::MAX);
 
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
-    /// The bookkeeping that lets other datacenters replicate the writes made in this one. For each
-    /// kind of data, it holds two lists:
-    ///
-    /// - The rows that changed recently, so that only those rows have to be sent.
-    /// - The index of each election, restore or recovery, with a random id for the writes that
-    ///   follow it. If the cluster loses writes and reuses their indexes, as after a restart from
-    ///   old disk images, the ids let other datacenters tell the new writes from the lost ones.
+    /// The bookkeeping that lets other datacenters replicate the writes made in this one.
     pub(super) lines: Lines,
     /// Version vectors of the writes that this datacenter has replicated from other datacenters.
     /// Replication uses them to tell whether an incoming row is new or has been seen before.
@@ -78,9 +72,7 @@ pub struct CopyTables {
     pub(super) reconciled_at: Index,
 }
 
-/// What other datacenters need to know in order to replicate this datacenter's writes: which rows
-/// have changed recently, and the ids that identify those writes. ACL objects, configuration
-/// entries and keys each have a separate record.
+/// This datacenter's epochs and recent changes, kept separately for each kind of row.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
     access: Line,
@@ -89,14 +81,13 @@ pub(super) struct Lines {
 }
 
 /// What other datacenters need to know in order to replicate this datacenter's own writes to one
-/// kind of data, such as ACL objects.
-///
-/// `log` lists the rows that changed recently, so that only those have to be sent. `epochs` holds a
-/// random id for the writes after each election, restore or recovery. If the cluster loses writes
-/// and reuses their indexes, the ids let other datacenters tell the new writes from the lost ones.
+/// kind of row, such as ACL objects.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line {
+    /// A random id for the writes after each election, restore or recovery. If the cluster loses
+    /// writes and reuses their indexes, the ids tell the new writes from the lost ones.
     pub epochs: Epochs,
+    /// The rows that changed recently, so that only those have to be sent.
     pub log: ChangeLog,
 }
 
@@ -187,10 +178,9 @@ pub enum ConflictKind {
     /// Both datacenters have the row, but the local row has a change that the remote datacenter
     /// never saw. The local row is kept.
     Differs,
-    /// This datacenter and the one from which it replicates have both changed the same row, and the
-    /// replicated version has overwritten the local one. This happens when keeping the local
-    /// version could be unsafe, for example because the replicated change revokes a permission. The
-    /// conflict record saves the local version for the operator.
+    /// Both datacenters have changed the row, and the replicated version has overwritten the local
+    /// one, which the conflict saves for the operator. This happens when keeping the local version
+    /// could be unsafe, for example because the replicated change revokes a permission.
     Replaced,
 }
 
@@ -220,10 +210,8 @@ impl CopyTables {
     /// True once the cluster tracks which writes it has made and which it has replicated from other
     /// datacenters. Tracking starts when all its servers support it.
     pub fn has_begun(&self) -> bool {
-        // Tracking writes for replication begins with giving the existing Raft log an id, which
-        // becomes the first element of `epochs`. So tracking has begun if that list is not empty.
-        // Keys, ACL objects and configuration entries each have such a list, and all three are
-        // started together.
+        // Tracking begins by giving the existing Raft log its first epoch. That happens for all
+        // kinds of rows together, so checking the keys is enough.
         let Epochs(epochs) = &self.lines.of(RowFamily::Keys).epochs;
         !epochs.is_empty()
     }
@@ -295,15 +283,11 @@ impl CopyTables {
             .ownership()
             .is_some_and(|ownership| ownership.claim.is_some());
         let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
-        // Returning the `stream` makes its replicated rows read-only. That would block replication
-        // from an older version of Tribune, which stores rows with ordinary writes. So return it
-        // only if the source datacenter is known to run a recent version. There are two signs of
-        // that:
+        // Two signs show that the source datacenter runs a recent version:
         //
-        // - The source has sent version vectors (`has_learned`), which older versions never do.
-        // - The source is the primary, and an operator has used the command that promotes a new
-        //   primary, which older versions lack. This sign is not used for KV keys, because their
-        //   source need not be the primary.
+        // - It has sent version vectors (`has_learned`), which older versions do not.
+        // - An operator has promoted a new primary, which older versions cannot do. This says
+        //   nothing about KV keys, because their source need not be the primary.
         if is_guarded_by_promotion || self.has_learned(scope) {
             Some(stream)
         } else {
@@ -335,17 +319,11 @@ impl CopyTables {
         lineage
     }
 
-    /// Returns the ids of the stretches of this datacenter's log from `index` on, newest first.
-    /// Each election, restore or recovery begins a new stretch, called an epoch.
+    /// Returns the ids of this datacenter's epochs from `index` on, newest first. The feed of
+    /// changes uses them to detect that a client agent has seen writes that were later lost.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // An epoch is the part of the log between two elections, restores or recoveries. The caller
-        // streams changes to client agents, and uses the epochs to detect that an agent has seen
-        // writes that were later lost.
-        //
-        // Keys, configuration entries and ACL objects each have their own list of epochs, but the
-        // list for keys is enough here. Configuration entries begin a new epoch whenever keys do.
-        // ACL objects can begin one on their own, when only they are restored, but they are not
-        // streamed to agents.
+        // The epochs of the keys are enough. Configuration entries begin a new epoch whenever keys
+        // do. ACL objects can begin one on their own, in a restore, but are not streamed to agents.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -365,9 +343,7 @@ impl CopyTables {
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
-            // A nonzero `branch` warns other datacenters that this row has diverged from theirs, so
-            // that they do not overwrite their row with it. Start without that warning. If the row
-            // has one, it is copied from `self.versions` below.
+            // Zero means that the row has not diverged from that of other datacenters.
             branch: 0,
         };
         if let Some((source_version, copied_at)) = self.versions.get(&id) {
@@ -401,13 +377,9 @@ impl CopyTables {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
-                // We received this deletion through replication, but possibly from a former
-                // primary. The datacenter that we replicate from today may not have seen it, and
-                // its copy of the intention must then be ignored.
-                //
-                // We did not record which write made the deletion, so it could be any of the writes
-                // that we have replicated (`self.learned`). Count the deletion as unseen unless
-                // that datacenter's version vectors (`source`) include all of them.
+                // The deletion was replicated, possibly from a former primary, and its exact write
+                // was not recorded. So it counts as unseen unless `source` includes all writes that
+                // this datacenter has replicated.
                 !source.covers(&self.learned.within(&CopyScope::Entries))
             }
         })

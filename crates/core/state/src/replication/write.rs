@@ -4,8 +4,8 @@
 //! - A *stream* replicates one set of rows (a `CopyScope`) from another datacenter, its source. Its
 //!   *cursor* is the point in the source's log that it has reached.
 //! - A *plan* is a list of changes from the source. It is stored in *parts*, one per log entry.
-//! - An *epoch* is a stretch of one cluster's log. A *lineage* holds the last index that a
-//!   datacenter has seen in each epoch. Old epochs are *folded* into one to save space.
+//! - An *epoch* is a stretch of one cluster's log. A *lineage* holds version vectors: the last
+//!   index seen in each epoch. Old epochs are *folded* into one to save space.
 //! - `lines` has a `log` for each kind of row, for those who copy from us. Its `rows` are our own
 //!   changes, and `last` is the newest. Whoever has not reached its `floor` must fetch all rows.
 
@@ -75,29 +75,25 @@ pub enum CopyCommand {
 /// accept local writes to rows that it should already be replicating from the new primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct OwnershipUpdate {
-    /// The value that `CopyTables::reconciled_at` had when a server prepared this command. That
-    /// field is the index at which the choice of the primary datacenter, or of the data to
-    /// replicate, last changed. If it has changed again since, this command is outdated and is
-    /// ignored.
+    /// The index of the last change to the replication setup (`CopyTables::reconciled_at`) when
+    /// this command was prepared. If the setup has changed since, the command is ignored.
     pub checked_at: Index,
     pub ownership: Option<Ownership>,
     pub streams: BTreeMap<CopyScope, StreamSettings>,
 }
 
-/// A batch of replicated changes may be too large for one Raft log entry, so it is split into
-/// parts. This is one part.
+/// One part of a plan, which is a list of replicated changes that may be too large for one log
+/// entry.
 ///
 /// The first part is rejected if the local rows have changed since the index `revision`, at which
-/// the batch was computed. Each later part is accepted only directly after its predecessor.
+/// the plan was computed. Each later part is accepted only directly after its predecessor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PlanPart {
     pub scope: CopyScope,
     pub revision: Index,
-    /// A random id for the batch of replicated changes. A large batch is split over several log
-    /// entries, which all carry the same id.
+    /// A random id that all parts of one list of replicated changes share.
     pub plan: u64,
-    /// A batch of replicated changes is split over several log entries. This is the sequence number
-    /// of this entry within the batch, from 0.
+    /// The sequence number of this part within its plan, from 0.
     pub number: u64,
     pub changes: Vec<RowChange>,
     pub end: PartEnd,
@@ -107,21 +103,17 @@ pub struct PlanPart {
 /// a part is stored. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
-    /// The changes in this log entry do not take effect yet. They are part of an atomic update from
-    /// another datacenter that is too large for one entry. They are buffered until a later entry of
-    /// the same update has one of the other two variants.
+    /// Buffers this part's changes until a later part ends with `Apply` or `Finish`, so that the
+    /// replicated changes take effect together.
     Hold,
-    /// Applies the replicated changes in this log entry, together with any that earlier entries
-    /// have buffered with `PartEnd::Hold`, without marking the update from the other datacenter as
-    /// complete. This is used, for example, when an update is too large to be buffered as a whole.
+    /// Applies this part's changes and the buffered ones, although more parts follow. This is used,
+    /// for example, when a plan is too large to be buffered as a whole.
     ///
-    /// The local rows may then be a mix of old and new data, so the record of how far replication
-    /// has got is cleared. Unless a `PartEnd::Finish` follows, this datacenter must fetch all rows
-    /// again and compare them with its own.
+    /// The local rows may then mix old and new data, so the stream's cursor is cleared. Unless a
+    /// `Finish` follows, this datacenter must fetch and compare all rows again.
     Apply,
-    /// This log entry is the last one of an update from another datacenter. Its changes take
-    /// effect, together with any that earlier entries have buffered with `PartEnd::Hold`. The field
-    /// records how far replication has then got.
+    /// Ends the plan: applies this part's changes and the buffered ones, and records how far
+    /// replication has then got.
     Finish(CopyProgress),
 }
 
@@ -258,11 +250,9 @@ fn remove_outdated_streams(
                 continue;
             }
             Some(_) => {}
-            // This datacenter stops replicating the rows in `scope`, and becomes their owner. Other
-            // datacenters will replicate from us, and the version vector that we send them covers
-            // our own writes only up to the index `log.last`. Local edits of replicated rows, such
-            // as an operator's resolution of a conflict, may not have advanced that index. Advance
-            // it here, so that the vector includes every write that our rows contain.
+            // This datacenter becomes the owner of the rows, and the version vector that it sends
+            // to others covers its own writes only up to `log.last`. Advance that index, because
+            // local edits of replicated rows, such as a resolved conflict, may not have done so.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -293,8 +283,8 @@ fn add_missing_streams(
     }
 }
 
-/// Stores one part of a batch of replicated changes that is split over several log entries. Returns
-/// false, and stores nothing, if the part is outdated or out of order.
+/// Stores one part of a plan of replicated changes. Returns false, and stores nothing, if the part
+/// is outdated or out of order.
 fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     let PlanPart {
         scope,
@@ -317,8 +307,7 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
         return false;
     }
 
-    // `staged` buffers the changes of a batch that spans several log entries. When a new batch
-    // begins, discard whatever an unfinished batch has left there.
+    // When a new plan begins, discard the changes that an unfinished plan has left in the buffer.
     let mut staged = match copy_tables(writer).staged.remove(scope) {
         Some(staged) if !is_first_part => staged,
         _ => Queue::default(),
@@ -355,11 +344,9 @@ fn apply_changes<'a>(
     let index = writer.index;
     let learned = progress.and_then(|progress| progress.learned.as_ref());
     if let Some(stream) = copy_tables(writer).streams.get_mut(scope) {
-        // `stream.cursor` is the point in the other datacenter's log that the local rows correspond
-        // to. One update from that datacenter can span several entries of our Raft log. While it is
-        // only partly applied, the rows correspond to neither the old point nor the new one, so
-        // clear the cursor. The last entry of the update carries `progress`, which sets the new
-        // cursor.
+        // While a plan is only partly applied, the rows match neither the old point in the source's
+        // log nor the new one, so clear the cursor. The last part carries the new one in
+        // `progress`.
         stream.lose_cursor(index);
         if let Some(progress) = progress {
             stream.cursor = progress.cursor;
@@ -388,46 +375,34 @@ fn apply_changes<'a>(
         tables.learned.forget_folded_epochs();
     }
 
-    // We have just stored replicated changes, and a third datacenter may in turn replicate from us.
-    // For KV keys, nothing more is needed. That datacenter gets changed keys from this server's
-    // buffer of recent changes, which includes replicated ones. ACL objects and configuration
-    // entries are not served from that buffer, and are handled below.
+    // A third datacenter may in turn replicate from us. It gets changed keys from this server's
+    // buffer of recent changes, which includes replicated ones, so keys need nothing more.
     if scope.family() == RowFamily::Keys {
         return;
     }
-    // A third datacenter may replicate these rows from us. It normally fetches only the rows in our
-    // list of recent changes, but that list holds only writes that originated here. So after every
-    // replicated change, raise `floor` to mark the list as incomplete. The third datacenter then
-    // fetches all rows.
+    // For other rows, our list of recent changes holds only writes that originated here. Raise
+    // `floor` to mark it as incomplete, so that a third datacenter fetches all rows.
     if has_changed || learned_before != tables.learned {
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
     }
 }
 
-/// True if this datacenter may record that its ACL tables are a replica of the primary
-/// datacenter's, by setting `has_acl_copies`. That flag disables ACL bootstrapping here, among
-/// other effects.
+/// True if this datacenter may mark its ACL tables as a replica of the primary's. Among other
+/// effects, that mark (`has_acl_copies`) disables ACL bootstrapping here.
 ///
-/// `learned` holds the primary's version vectors, which arrive with a complete update. It is `None`
-/// in two cases, and in both the local tables are not yet a complete replica:
-///
-/// - An update from the primary spans several log entries, and the last one has not been applied
-///   yet.
-/// - The primary shares no history with this datacenter, for example because it was rebuilt from
-///   scratch. Replication then does not take over its ACL objects.
+/// `learned` holds the primary's version vectors. It is `None` before a plan's last part, and if
+/// the primary shares no history with this datacenter. In both cases the local tables are not a
+/// complete replica.
 fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool {
     let Some(learned) = learned else {
         return false;
     };
-    // `has_acl_copies` records that this datacenter has replicated the primary's ACL objects. Older
-    // versions of Tribune set that flag without storing version vectors. To upgrade from them,
-    // replication takes a flag without vectors to mean that all local ACL objects came from the
-    // primary. So do not set the flag while `learned`, the primary's vectors, is empty. Objects
-    // that were created here would be mistaken for replicas.
+    // Older versions of Tribune set `has_acl_copies` without storing version vectors, so that
+    // combination is taken to mean that all local ACL objects came from the primary. Setting the
+    // flag with empty vectors would thus make objects created here pass for replicas.
     //
-    // Servers that predate the log format `LEVEL_DELETIONS` lack this check. All servers must apply
-    // an entry in the same way, so skip the check until the cluster has upgraded.
+    // Servers from before `LEVEL_DELETIONS` lack this check, and all must apply an entry alike.
     !learned.is_empty() || writer.tables.system.level < LEVEL_DELETIONS
 }
 
@@ -484,11 +459,9 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         }
         RowChange::Merge(row, version) => {
             put(writer, row);
-            // `row` was computed in this datacenter, by merging a local and a replicated row.
-            // `version.changed` identifies the write that last changed a row, and still names a
-            // write from before the merge. A datacenter that has seen that write would not
-            // recognise the merged content as new. So record the current log entry as the last
-            // change.
+            // Record the current log entry as the row's last change. `version.changed` names a
+            // write from before the merge, and a datacenter that has seen that write would not
+            // recognise the merged content as new.
             let changed = writer.tables.copies.own_write(row.id().family(), index);
             let merged = RowVersion {
                 changed,
@@ -513,15 +486,23 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
     };
 }
 
-/// Deletes `ids` and stores `rows` as ordinary local writes, not as replicated ones. Deletions come
-/// first, because a row may take the name of a deleted one.
-fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(), Refusal> {
-    for id in ids.iter().cloned().chain(rows.iter().map(CopiedRow::id)) {
+/// Deletes `deleted_ids` and stores `rows` as ordinary local writes, not as replicated ones.
+/// Deletions come first, because a row may take the name of a deleted one.
+fn adopt(
+    writer: &mut Writer<'_>,
+    rows: &[CopiedRow],
+    deleted_ids: &[RowId],
+) -> Result<(), Refusal> {
+    for id in deleted_ids
+        .iter()
+        .cloned()
+        .chain(rows.iter().map(CopiedRow::id))
+    {
         if let RowId::Key(key) = id {
             require_no_rollout(writer.tables, &history::KeyOrPrefix::key(key))?;
         }
     }
-    for id in ids {
+    for id in deleted_ids {
         delete(writer, id);
     }
 
@@ -583,23 +564,7 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    // This write of configuration entries may delete intentions. Each deletion is recorded, so that
-    // we can later tell whether another datacenter has seen it. `counts_as_own` selects how: by
-    // looking for our own log entry in that datacenter's version vectors, or by looking for the
-    // writes that we have replicated.
-    //
-    // A replicated deletion normally uses the second way. But the datacenter that we replicate from
-    // may share no history with us (`is_foreign`), for example after being rebuilt. We do not track
-    // its writes then, so only our own log entry can identify the deletion.
-    let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
-    let counts_as_own = match stream {
-        Some(stream) => stream.is_foreign,
-        // This datacenter does not replicate configuration entries. So this is a local write, in
-        // which an operator resolves a conflict by taking over a secondary's entry. Older versions
-        // of Tribune do not count its deletions as local, and all servers must agree. So count them
-        // only from the log format `LEVEL_ADOPTED_DELETIONS` on.
-        None => writer.tables.system.level >= LEVEL_ADOPTED_DELETIONS,
-    };
+    let counts_as_own = deletions_count_as_own(writer);
     super::write_entries(
         writer,
         &EntryCommand {
@@ -608,4 +573,17 @@ fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
         },
         counts_as_own,
     );
+}
+
+/// True if an intention that is deleted now is recorded as this datacenter's own write, and not as
+/// a replicated one. The record later tells whether another datacenter has seen the deletion.
+fn deletions_count_as_own(writer: &Writer<'_>) -> bool {
+    match writer.tables.copies.streams.get(&CopyScope::Entries) {
+        // The writes of a source that shares no history with us are not tracked, so only our own
+        // log entry can identify the deletion.
+        Some(stream) => stream.is_foreign,
+        // Entries are not replicated here, so an operator is adopting a secondary's entry. Older
+        // versions of Tribune do not count its deletions as local, and all servers must agree.
+        None => writer.tables.system.level >= LEVEL_ADOPTED_DELETIONS,
+    }
 }

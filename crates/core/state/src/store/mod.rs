@@ -44,6 +44,10 @@ pub const RECOVERY_GAP: u64 = 1_000_000_000_000;
 /// All indexes stay below this bound, because JSON parsers lose precision on larger numbers.
 const INDEX_END: u64 = 1 << 53;
 
+// The parameters of the 64-bit FNV-1a hash, which `ChainHasher` computes.
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
+
 /// The mutable state of a server, after the log entry at position `at`.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
@@ -222,29 +226,23 @@ impl Store {
             mesh_changes,
         );
 
-        // Subscribers read row changes from a limited buffer. If an idle subscriber's index became
-        // older than everything in that buffer, the subscriber would have to fetch all its rows
-        // again. So each time half of the buffer has been overwritten, the event `JournalTurned`
-        // wakes all subscribers and gives them the current index.
+        // Each time half of the journal has been overwritten, wake all subscribers and give them
+        // the current index. An idle one would otherwise fall out of the journal and fetch all rows
+        // again.
         //
-        // Servers may emit this event at different log entries, because their buffers can differ.
-        // Servers compare a hash of each entry's events to detect diverging states. So the event
-        // must be added only here, after that hash has been computed.
+        // Journals differ between servers, so add this event only after the chain hash is computed.
         if must_wake_subscribers {
             applied.events.push(Event::JournalTurned);
         }
-        // This command may have erased old KV values. `self.journal`, the buffer of recent row
-        // changes, could still reveal them, so clear it too. Clients that subscribe to changes
-        // cannot continue from the cleared buffer, so emit `JournalTurned` to wake them.
+        // The journal could still reveal erased KV values, so clear it too. Wake its subscribers,
+        // because they cannot continue from a cleared journal.
         if matches!(&entry.command, Command::History(command) if command.forgets_values()) {
             self.journal.clear(applied.index);
             applied.events.push(Event::JournalTurned);
         }
 
-        // Removing old tombstones changes no key, but can raise the index that a query for a KV
-        // prefix reports. That index is never below `kv.floor`, the index of the newest removed
-        // tombstone. Client agents that answer such queries from their cache must be sent the new
-        // index, so record in `journal.reaped` when this last happened.
+        // Removing old tombstones changes no key, but can raise `kv.floor`, the lowest index that a
+        // query for a KV prefix reports. Client agents that cache such queries need the new index.
         let reaps_tombstones = matches!(
             entry.command,
             Command::System(SystemCommand::ReapOldest { .. })
@@ -268,10 +266,8 @@ impl Store {
         } else {
             Answers::Counted
         };
-        // `self.journal` is the buffer from which subscribers read recent row changes. To keep
-        // replay after a restart fast, this function does not record the entry's changes there. So
-        // empty the buffer, or a subscriber could read past this entry and silently miss its
-        // changes.
+        // To stay fast, replay does not record changes in the journal. Empty the journal, or a
+        // subscriber could read past this entry and silently miss its changes.
         self.journal = FeedJournal::default();
         let (applied, _) = self.run(entry, answers);
         applied.events
@@ -305,8 +301,7 @@ impl Store {
         record_history(&mut writer, &entry.command, authorship);
         let Writer { events, keys, .. } = writer;
         // Record the lock delays that this entry has started. Older versions of Tribune do not keep
-        // lock delays in the replicated state. So do this only once all servers have been upgraded,
-        // and the cluster has switched to the log format `LEVEL_SAFETY`.
+        // them in the replicated state, so this waits for the log format `LEVEL_SAFETY`.
         if self.tables.has_safety_rules() {
             self.tables
                 .sessions
@@ -464,60 +459,56 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // The KV history drops its oldest values first. Older log formats find those values by
-        // their dates, which are misleading if the wall clock has jumped. Once the cluster has
-        // upgraded to a format with an `age_clock`, it goes by their log indexes instead.
-        //
-        // The history is normally sorted by index already. It is not if the command that was just
-        // applied made that upgrade, or restored a backup whose history is sorted by date.
+        // With an age clock, the KV history finds its oldest values by index, because dates mislead
+        // if the wall clock has jumped. The history can still be sorted by date if this command
+        // enabled the age clock or restored a backup.
         tables.history.order_by_index();
     }
-    if tables.history.has_begun() {
-        let index_and_time = (*index, tables.system.stamp_ms);
-        // If a key was deleted because its session ended, the KV history gives that as the reason.
-        // The three kinds of commands below can cause such a deletion. Older versions of Tribune do
-        // not record the reason, and all servers must store the same history. So the code below
-        // waits for the log format `LEVEL_LOCKS`, which is what `has_lock_rule` checks.
-        let may_end_session = matches!(
-            command,
-            Command::Session(_) | Command::Catalog(_) | Command::Txn(_)
-        );
-        let mut deletions = session::deleted_with_sessions(events).peekable();
-        if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
-            // This command has ended a session, which deleted the session's keys. The same command
-            // may have written other keys too. Record the two sets in the KV history with separate
-            // calls, so that only the session's keys get "session ended" as their default reason.
-            let deleted_keys: SortedSet<&[u8]> = deletions
-                .flat_map(|(_, keys)| keys)
-                .map(Key::as_bytes)
-                .collect();
-            let (deleted_with_session, others) = partition_changes(keys, &deleted_keys);
-            tables.history.record(
-                &tables.kv,
-                index_and_time,
-                ages,
-                authorship.clone(),
-                &others,
-            );
-            tables.history.record(
-                &tables.kv,
-                index_and_time,
-                ages,
-                explain_session_end(authorship),
-                &deleted_with_session,
-            );
-        } else {
-            tables
-                .history
-                .record(&tables.kv, index_and_time, ages, authorship, keys);
+    if !tables.history.has_begun() {
+        if tables.system.level >= level::LEVEL_HISTORY {
+            begin_history(tables, *index);
         }
-        // A large bulk write of keys arrives in several log entries, which are buffered until the
-        // last one is there. Discard the buffered entries of any write whose sender has gone
-        // silent.
-        push::drop_abandoned(tables);
-    } else if tables.system.level >= level::LEVEL_HISTORY {
-        begin_history(tables, *index);
+        return;
     }
+
+    let index_and_time = (*index, tables.system.stamp_ms);
+    // The KV history says if a key was deleted because its session ended. Older versions of Tribune
+    // do not, and all servers must store the same history, so this waits for the log format
+    // `LEVEL_LOCKS` (`has_lock_rule`).
+    let may_end_session = matches!(
+        command,
+        Command::Session(_) | Command::Catalog(_) | Command::Txn(_)
+    );
+    let mut deletions = session::deleted_with_sessions(events).peekable();
+    if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
+        // The command may have written other keys too. Record the two sets separately, so that only
+        // the session's keys get "session ended" as their default reason.
+        let deleted_keys: SortedSet<&[u8]> = deletions
+            .flat_map(|(_, keys)| keys)
+            .map(Key::as_bytes)
+            .collect();
+        let (deleted_with_session, others) = partition_changes(keys, &deleted_keys);
+        tables.history.record(
+            &tables.kv,
+            index_and_time,
+            ages,
+            authorship.clone(),
+            &others,
+        );
+        tables.history.record(
+            &tables.kv,
+            index_and_time,
+            ages,
+            explain_session_end(authorship),
+            &deleted_with_session,
+        );
+    } else {
+        tables
+            .history
+            .record(&tables.kv, index_and_time, ages, authorship, keys);
+    }
+    // Discard the buffered parts of each bulk KV write whose sender has gone silent.
+    push::drop_abandoned(tables);
 }
 
 /// Starts an empty KV history, when the cluster has just been upgraded to a format version that
@@ -577,9 +568,6 @@ fn run_command(
 /// Servers use it to detect that their states differ by accident. It is not meant to resist an
 /// attacker.
 struct ChainHasher(u64);
-
-const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
-const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 impl Hasher for ChainHasher {
     fn finish(&self) -> u64 {

@@ -17,6 +17,13 @@ use std::{fmt, mem, slice};
 use equivalent::Comparable;
 use smallvec::SmallVec;
 
+/// The maximum number of items in a node. A write copies one node on each level, so smaller nodes
+/// make writes cheaper, but take more memory in total.
+const NODE_ITEMS_MAX: usize = 32;
+/// The minimum number of items in a node other than the root. It is well below half of the maximum,
+/// so that the next removal does not merge the two halves of a split again.
+const NODE_ITEMS_MIN: usize = 8;
+
 /// An ordered set that clones in O(1). Its items must be cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Tree<T> {
@@ -285,10 +292,8 @@ impl<T: Clone> Branch<T> {
         let at = child_at(found);
         let child = self.children.get_mut(at)?;
         let old = change(child);
-        // `self.firsts` holds a copy of each child node's first item, and `change` may have made
-        // one copy stale. `found` is the result of searching `self.firsts` for the item that was
-        // inserted or removed. A first item can have changed only if that search found an exact
-        // match (`Ok`), or if the item sorts before all of them (`Err(0)`).
+        // The child's first item can have changed only if the inserted or removed item is in
+        // `self.firsts` (`Ok`), or sorts before all items there (`Err(0)`).
         let may_have_new_first = matches!(found, Ok(_) | Err(0));
         if child.items().len() > NODE_ITEMS_MAX {
             self.regroup(at..at + 1);
@@ -399,13 +404,6 @@ fn count_smaller(found: Result<usize, usize>) -> usize {
         Ok(position) | Err(position) => position,
     }
 }
-
-/// The maximum number of items in a node. A write copies one node on each level, so smaller nodes
-/// make writes cheaper, but take more memory in total.
-const NODE_ITEMS_MAX: usize = 32;
-/// The minimum number of items in a node other than the root. It is well below half of the maximum,
-/// so that the next removal does not merge the two halves of a split again.
-const NODE_ITEMS_MIN: usize = 8;
 
 #[cfg(test)]
 mod tests {

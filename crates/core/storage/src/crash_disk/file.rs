@@ -142,9 +142,7 @@ impl File {
                 PowerLoss::Kept => true,
                 PowerLoss::Prefix => position < kept_prefix_len,
                 PowerLoss::Reordered => rng.chance(HALF_PER_MILLE),
-                // In this mode, each disk sector of the change survives or is lost independently,
-                // so the code below, which keeps or drops whole changes, does not apply. Write the
-                // surviving sectors, update the counts, and go on to the next change.
+                // A torn change is not kept or lost as a whole, so it skips the code below.
                 PowerLoss::Torn => {
                     match change.apply_torn(&mut self.durable, rng) {
                         KeptSectors::All => counts.kept += 1,

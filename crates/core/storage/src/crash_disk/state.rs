@@ -27,8 +27,7 @@ pub struct DiskState {
     last_file_id: u64,
     /// The file id for each name, as running processes see the directory.
     names: SortedMap<String, u64>,
-    /// The simulated directory as of its last sync. It maps each file name to the key under which
-    /// `files` stores the file's content.
+    /// The file id for each name, as of the last directory sync.
     durable_names: SortedMap<String, u64>,
     /// The changes that lead from `durable_names` to `names`, oldest first.
     unsynced_names: Vec<NameChange>,
@@ -37,13 +36,11 @@ pub struct DiskState {
     pub faults: DiskFaults,
     /// How often each fault has had an effect in total.
     pub stats: DiskStats,
-    /// Counts the simulated disk faults that occurred while a server was writing a snapshot, or an
-    /// agent was saving its registrations. The simulator reports these counts next to the totals,
-    /// to show that a run has also tested faults in the middle of those operations.
+    /// How often each fault has had an effect while `is_writing_file` was set. The simulator
+    /// reports this to show that a run has also tested faults in the middle of those writes.
     pub stats_during: DiskStats,
     /// The simulator sets this while a server writes a snapshot or an agent saves its
-    /// registrations. A disk fault during that time is counted twice: in the totals (`stats`), and
-    /// in `stats_during`, which shows how often those two operations were hit.
+    /// registrations. Faults then count in `stats_during` as well as in `stats`.
     pub is_writing_file: bool,
 }
 
@@ -275,11 +272,10 @@ impl DiskState {
         self.fail_at_random(call, what, name)
     }
 
-    /// A test can schedule a disk fault to occur after a given number of writes and syncs
-    /// (`faults.planned`). Call this for each write or sync, to count that number down.
+    /// Counts one write or sync towards the fault that a test has scheduled (`faults.planned`).
     ///
-    /// Fails if the scheduled fault is a read-only disk, or a power loss that is due. `write` and
-    /// `sync` simulate the other kinds of fault themselves.
+    /// Fails if that fault is a read-only disk, or a power loss that is due. `write` and `sync`
+    /// simulate the other kinds of fault themselves.
     fn advance_planned_fault(&mut self, what: &'static str, name: &str) -> Result<(), DiskError> {
         match &mut self.faults.planned {
             None | Some(Fault::IgnoredSyncs) => {}
@@ -296,9 +292,8 @@ impl DiskState {
         Ok(())
     }
 
-    /// A test can make the simulated server process die after a given number of disk operations
-    /// (`die_after_calls`). This counts one operation, or marks the process as dead if it has none
-    /// left.
+    /// Counts one disk operation towards `die_after_calls`, or marks the simulated process as dead
+    /// if it has none left.
     fn count_down_to_death(&mut self) {
         match &mut self.faults.die_after_calls {
             None => {}
@@ -428,9 +423,8 @@ impl DiskState {
     /// Simulates that a failed write may have written some of its bytes. The file never grows.
     fn maybe_write_part(&mut self, name: &str, at: u64, bytes: &[u8]) {
         let written_len = self.rng.index_below(bytes.len() + 1);
-        // Decide at random whether the failed write leaves some of its bytes in the file. It never
-        // does while the test has scheduled a specific fault in `faults.planned`, because such a
-        // fault must have an exact effect. For example, a read-only disk must write nothing.
+        // A fault that a test has scheduled must have an exact effect, so it leaves no random part.
+        // For example, a read-only disk must write nothing.
         let leaves_part = self.faults.planned.is_none() && self.rng.chance(HALF_PER_MILLE);
         if leaves_part
             && let Ok(file) = self.file_mut(name)

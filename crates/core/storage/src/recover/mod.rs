@@ -1,12 +1,12 @@
 //! Recovery: reads the newest intact snapshot and the log after it when a server starts.
 //!
 //! The log is a series of numbered files (*segments*). Each batch of entries is stored in one
-//! *frame* (or record), whose header also says how far the log had been synced when it was written.
+//! *frame*, whose header also says how far the log had been synced when it was written.
 //!
 //! An invalid frame is either the torn end of a batch that was never acknowledged, or damage to an
 //! acknowledged batch. The log writes a batch only after the sync of the batch before it. So if a
 //! later header exists, the invalid frame was durable, and recovery returns an error. Otherwise it
-//! cuts the frame off. Recovery changes no log file before it has made this decision.
+//! cuts the frame off. `find_log` makes this decision, and only then does `run` change log files.
 
 use std::collections::VecDeque;
 
@@ -28,6 +28,7 @@ use crate::wal::LogState;
 const FIRST_INDEX: u64 = 1;
 /// The number of the first segment of a new log.
 const FIRST_SEGMENT: u64 = 1;
+/// The reason that is reported for a frame that does not follow the one before it.
 const OUT_OF_PLACE: &str = "the batch that belongs here is missing";
 
 /// The result of `Wal::open`.
@@ -78,13 +79,9 @@ pub(crate) fn run(
     else {
         return create_log(disk, options);
     };
-    // Delete the files that are not part of the log: old ones that compaction failed to delete
-    // (`stale`), and ones after the log's end, which were usually created in advance and never used
-    // (`scan.unused`).
-    //
-    // The second group is deleted from last to first, with a sync after each, so that a crash
-    // cannot leave a gap in the file numbers. The next recovery would take the files before a gap
-    // for leftovers of a compaction, and would discard the real log.
+    // Delete the segments before and after the log. The unused ones go from last to first, with a
+    // sync after each, so that a crash cannot leave a gap in the numbers. The next recovery would
+    // take the segments before a gap for leftovers of a compaction, and discard the real log.
     for number in stale.into_iter().chain(scan.unused.iter().rev().copied()) {
         disk.remove(&segment_file::name(number))?;
         disk.sync_dir()?;
@@ -178,10 +175,8 @@ fn newest_snapshot(
             Err(SnapshotError::NewerVersion { file, found }) => {
                 return Err(OpenError::NewerVersion { file, found });
             }
-            // `DiskError::Io` can mean that only this file is damaged, for example by an unreadable
-            // sector. That case goes to the next arm, and the loop tries an older snapshot. Other
-            // errors, such as a missing file or directory, are not a sign of a damaged snapshot, so
-            // they end the recovery.
+            // `DiskError::Io` can mean that only this file is damaged, so the next arm goes on to
+            // an older snapshot. Other disk errors, such as a missing directory, end the recovery.
             Err(SnapshotError::Disk(error)) if !matches!(error, DiskError::Io { .. }) => {
                 return Err(error.into());
             }
@@ -211,22 +206,22 @@ fn split_stale(numbers: &mut Vec<u64>) -> Vec<u64> {
 #[derive(Default)]
 struct Scan {
     segments: VecDeque<Segment>,
-    /// The numbers of the log files that come after the last file with valid records. Such a file
-    /// was usually created in advance and never used. Recovery deletes these files.
+    /// The numbers of the segments after the last one with valid frames. They were usually created
+    /// in advance and never used, and recovery deletes them.
     unused: Vec<u64>,
-    /// The header and the position of the newest valid log record that the scan has read so far.
+    /// The header and the position of the newest valid frame read so far.
     last_frame: Option<(FrameMeta, Position)>,
-    /// The position just after the newest valid log record that the scan has read so far.
+    /// The position just after the newest valid frame read so far.
     end: Position,
     frame_count: u64,
     entries: Vec<LogEntry>,
     /// The snapshot contains the entries up to this index, so the scan drops their data.
     covered_index: u64,
-    /// The Raft index just before the first of `entries`. It is `None` until recovery has read
-    /// either an entry or a record that restarts the log after a snapshot.
+    /// The Raft index just before the first of `entries`. It is `None` until recovery has read an
+    /// entry, or a frame that restarts the log after a snapshot.
     base_index: Option<u64>,
-    /// A write that a crash interrupted may have left bytes after the last valid record of the log.
-    /// This is the file offset at which those bytes end. Recovery overwrites them with zeroes.
+    /// The file offset at which the bytes of a torn write end, after the last valid frame. Recovery
+    /// overwrites those bytes with zeroes.
     garbage_end: u64,
 }
 
@@ -269,9 +264,8 @@ fn scan_segments(
 }
 
 impl Scan {
-    /// Reads the records (frames) of one log file. A file without records is added to
-    /// `self.unused`, so that recovery deletes it. The first file is kept even if it is empty,
-    /// because a log always has at least one file.
+    /// Reads the frames of one segment. A segment without frames is added to `self.unused`, unless
+    /// it is the oldest, because a log has at least one segment.
     fn read_segment(
         &mut self,
         mut segment: Segment,
@@ -283,20 +277,16 @@ impl Scan {
         let mut offset = FRAMES_OFFSET;
         while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
             if is_past_end_of_log {
-                // We have just read a valid record, although an earlier log file had none. The
-                // writer never skips a file, so the readable log ends before that empty file, and
-                // this record must not be used.
-                //
-                // Each record's header says how far the log had been synced when the record was
-                // written. If that point lies beyond the readable log, synced data has been lost.
-                // The call to `synced_past` below detects that, and recovery then fails.
+                // The writer does not skip segments, so a frame after an empty segment must not be
+                // used. If its header shows that synced data was lost, `synced_past` below finds
+                // that.
                 break;
             }
             self.check_order(&header.meta, segment.number, file, offset)?;
 
             let last_index = entries.last().map_or(0, |entry| entry.index);
             self.supersede_replaced(&mut segment, &header.meta, &entries);
-            self.apply(&header.meta, entries, file, offset)?;
+            self.add_entries(&header.meta, entries, file, offset)?;
 
             let start = Position {
                 segment: segment.number,
@@ -317,10 +307,8 @@ impl Scan {
         }
         let is_oldest_segment = self.segments.is_empty();
         if is_oldest_segment && self.frame_count == 0 && segment.number != FIRST_SEGMENT {
-            // The oldest log file has no records. That is valid only in a new log, whose first file
-            // has the number 1. In any other log, the oldest file was once written to: files are
-            // filled in order, and compaction never deletes the file with the newest record. So
-            // data has been lost.
+            // Only a new log may have an empty oldest segment: segments are filled in order, and
+            // compaction keeps the one with the newest frame. So data has been lost.
             return Err(corrupt(
                 file,
                 offset,
@@ -337,12 +325,9 @@ impl Scan {
         Ok(())
     }
 
-    /// Takes note of the entries that a log record overwrites, as when a new Raft leader replaces a
-    /// follower's uncommitted entries. `meta` and `entries` are the record that recovery has just
-    /// read from the log file `current`.
-    ///
-    /// The overwritten entries are marked as obsolete in `current` and in all earlier files, so
-    /// that they do not keep compaction from deleting those files.
+    /// Marks the entries that a frame overwrites as obsolete, in `current` and all earlier
+    /// segments, so that they do not keep compaction from deleting those files. A new Raft leader
+    /// can overwrite a follower's uncommitted entries.
     fn supersede_replaced(
         &mut self,
         current: &mut Segment,
@@ -364,36 +349,30 @@ impl Scan {
         current.supersede(from_index);
     }
 
-    /// Builds the error for a damaged log record that cannot be a torn write, because a later
-    /// record's header says that it had been synced. `synced` is the end of the synced data
-    /// according to that header.
+    /// Builds the error for a damaged frame that cannot be a torn write, because a later header
+    /// says that the log was synced up to `synced`. The error names the first unreadable frame.
     fn damaged_batch(&self, synced: Position, file: &str, offset: u64) -> OpenError {
         let reason = "a later batch proves that this one was durable";
         if self.last_frame.is_none() {
-            // Choose which file and offset the error names as corrupt. That is normally derived
-            // from the last valid record, but the log has none. So name `offset` in `file`, where
-            // the caller has just failed to read a record.
+            // The log has no valid frame, so name the place where reading has just failed.
             corrupt(file, offset, reason)
         } else if synced.segment == self.end.segment {
-            // Some data that had been synced is unreadable, and the error must say where. That data
-            // ends in the same log file as the last valid record. Records are stored back to back,
-            // so the first unreadable one starts where the last valid one ends, at `self.end`.
+            // Frames are stored back to back, so the damaged one starts where the last valid one
+            // ends.
             corrupt(
                 &segment_file::name(self.end.segment),
                 self.end.offset,
                 reason,
             )
         } else {
-            // `synced` is the position up to which the log is known to have reached the disk. It
-            // lies in a later log file than the last record that we could read. So the records in
-            // that later file are corrupt or missing. Report the error at the file's first record.
+            // The synced data ends in a later segment than the last valid frame, so name that
+            // segment's first frame.
             corrupt(&segment_file::name(synced.segment), FRAMES_OFFSET, reason)
         }
     }
 
-    /// Checks that the log record with the header `meta` is the direct successor of the record that
-    /// was read before it. If it is not, records are missing in between, and the log is reported as
-    /// corrupt.
+    /// Checks that the frame with the header `meta` directly follows the frame that was read before
+    /// it. Otherwise frames are missing in between, and the log is corrupt.
     fn check_order(
         &self,
         meta: &FrameMeta,
@@ -402,9 +381,8 @@ impl Scan {
         offset: u64,
     ) -> Result<(), OpenError> {
         let Some((last, _)) = &self.last_frame else {
-            // This is the first record found, so there is no predecessor to compare it with.
-            // Usually compaction has removed the earlier ones. But a record at the very start of
-            // the log must have the number 1.
+            // The first frame found has no predecessor, usually because compaction removed it. But
+            // a frame at the very start of the log must have the number 1.
             let is_at_log_start = segment_number == FIRST_SEGMENT && offset == FRAMES_OFFSET;
             let is_first_frame = meta.number == 1 && meta.synced == Position::default();
             if is_at_log_start && !is_first_frame {
@@ -415,11 +393,8 @@ impl Scan {
         if meta.number == last.number + 1 && meta.synced == self.end {
             return Ok(());
         }
-        // There is a gap between the previous record and this one, or they are out of order, so the
-        // log is corrupt. Choose the location to report. `meta.synced` says where the log ended
-        // when this record was written. If that is further on in the previous record's file,
-        // records were lost there, so report the end of the previous record. Otherwise, report this
-        // record.
+        // `meta.synced` is where the log ended when this frame was written. If that is further on
+        // in the previous frame's segment, frames were lost there, so report that place.
         let is_gap_after_last_frame =
             meta.synced.segment == self.end.segment && meta.synced > self.end;
         let (file, offset) = if is_gap_after_last_frame {
@@ -430,12 +405,9 @@ impl Scan {
         Err(corrupt(&file, offset, OUT_OF_PLACE))
     }
 
-    /// Adds `entries`, the Raft entries of one log record, to those that recovery has read so far.
-    ///
-    /// The record may repeat earlier indexes, because a new leader can overwrite a follower's
-    /// uncommitted entries. The entries read so far are then discarded from the first repeated
-    /// index on.
-    fn apply(
+    /// Adds the entries of one frame to those read so far. If the frame repeats an index, because a
+    /// new leader has overwritten uncommitted entries, the old entries are discarded from there on.
+    fn add_entries(
         &mut self,
         meta: &FrameMeta,
         mut entries: Vec<LogEntry>,
@@ -454,10 +426,8 @@ impl Scan {
         };
         let mut base_index = *self.base_index.get_or_insert(previous_index);
         if previous_index < base_index {
-            // This record starts at a lower index than any entry read so far. That can happen if a
-            // new leader overwrote a tail of the log that spanned two files, and compaction later
-            // deleted the first of those files. The record overwrites all entries read so far, so
-            // discard them.
+            // This frame overwrites all entries read so far. That can happen if a new leader
+            // overwrote a tail that spanned two segments, and compaction later deleted the first.
             base_index = previous_index;
             self.base_index = Some(base_index);
             self.entries.clear();
@@ -479,11 +449,10 @@ impl Scan {
         Ok(())
     }
 
-    /// Combines the snapshot with the log records that were read from disk. Returns the state of
-    /// the log, and the entries that come after the snapshot.
+    /// Combines the snapshot with the frames that were read. Returns the state of the log, and the
+    /// entries after the snapshot.
     ///
-    /// This leaves `self.entries` and `self.segments` empty. The function `repair`, which uses
-    /// `self` afterwards, needs neither field.
+    /// This leaves `self.entries` and `self.segments` empty; `repair` needs neither afterwards.
     fn combine(
         &mut self,
         snapshot: Option<&SnapshotMeta>,
@@ -492,10 +461,8 @@ impl Scan {
         let last_meta = self.last_frame.map(|(meta, _)| meta).unwrap_or_default();
         let snapshot_index = snapshot.map_or(0, |snapshot| snapshot.index);
         let snapshot_term = snapshot.map_or(0, |snapshot| snapshot.term);
-        // Find the index up to which entries may be missing from the log, because the snapshot must
-        // cover them. The first entry that was read comes right after `self.base_index`. In
-        // addition, the newest log record says in `floor_index` up to which index compaction may
-        // have deleted entries. Use the higher of the two.
+        // The snapshot must cover the entries that the log lacks: those before the first one read,
+        // and those up to `floor_index`, which compaction may have deleted.
         let log_start_index = self.base_index.unwrap_or(0).max(last_meta.floor_index);
         if snapshot_index < log_start_index {
             let damaged = report.damaged_snapshots.clone();
@@ -575,7 +542,7 @@ fn raise_to_snapshot(hard_state: HardState, index: u64, term: u64) -> HardState 
 }
 
 /// Overwrites any torn write at the end of the log with zeroes. Also rewrites and syncs the last
-/// valid record: if a sync failed before the restart, that record may exist only in the page cache.
+/// valid frame: if a sync failed before the restart, that frame may exist only in the page cache.
 fn repair(
     disk: &mut dyn Disk,
     state: &LogState,
@@ -630,14 +597,10 @@ fn read_frame(
     }
 }
 
-/// Looks for proof that an invalid record in a log file is real damage, and not just a write that a
-/// crash interrupted. `end` is where the valid records end, and the search starts at the offset
-/// `from`.
+/// Looks for proof that an invalid frame is real damage, and not a write that a crash interrupted.
 ///
-/// Each record's header says up to which position the log had been synced when the record was
-/// written. If a later header gives a position beyond `end`, the invalid record had been synced
-/// completely, so it must have been damaged afterwards. This function then returns that position.
-/// Only the header needs to be intact, not the data after it.
+/// The proof is an intact frame header, at or after the offset `from`, which says that the log had
+/// been synced beyond `end`, where the valid frames end. Returns that synced position.
 fn synced_past(segment: &Segment, bytes: &[u8], from: u64, end: Position) -> Option<Position> {
     let stop = to_usize(non_zero_end(bytes, from));
     for offset in (to_usize(from)..stop).step_by(FRAME_ALIGN_BYTES) {

@@ -18,16 +18,18 @@ use crate::recover::{self, RecoveredLog};
 use crate::segments::{self, SegmentPlan, Segments};
 use crate::snapshot_file;
 
+/// The frame buffer is freed after use if it has grown beyond this size, so that one large batch
+/// does not occupy memory forever.
+const SCRATCH_BYTES_KEPT: usize = 1 << 20;
+
 /// The log of one data directory.
 #[derive(Debug)]
 pub struct Wal<D: Disk> {
     pub(crate) disk: D,
     options: WalOptions,
     state: LogState,
-    /// Manages a dummy file that reserves disk space. When the disk is full, the log deletes that
-    /// file, so that it can still write a few more entries. Disk space is reported as low from then
-    /// on, until the file has been created again. It is also reported as low if the disk has no
-    /// room to create the file in the first place.
+    /// The file that the log deletes on a full disk, so that it can still write a few entries. Disk
+    /// space is reported as low until that file can be created.
     ballast: Ballast,
     /// The reason for the fatal error, if one has occurred.
     fatal: Option<String>,
@@ -53,9 +55,9 @@ pub(crate) struct LogState {
     /// True if the log is empty, or ends with a closing frame (an empty record that tells crash
     /// recovery that the record before it was synced).
     pub closed: bool,
-    /// True if crash recovery has discarded the log's entries in favour of a snapshot, but only in
-    /// memory so far. A record that says so must still be written to the log, or the next start
-    /// would not find the same state.
+    /// True if recovery has discarded the log's entries in favour of a snapshot, but only in
+    /// memory. A reset frame must still be written, or the next start would not find the same
+    /// state.
     pub reset_due: bool,
 }
 
@@ -133,7 +135,7 @@ impl<D: Disk> Wal<D> {
 
     /// Makes a batch durable, normally with one write and one sync.
     ///
-    /// If the disk is full, the log may gain room by deleting a dummy file that it keeps for this
+    /// If the disk is full, the log may gain room by deleting its ballast, a file kept for this
     /// purpose. So check [`Wal::is_space_low`] after each batch, and while that is true, admit only
     /// commands that free space.
     ///
@@ -193,9 +195,8 @@ impl<D: Disk> Wal<D> {
         let through_index = through_index.min(self.state.last_index);
         snapshot_file::remove_before(&mut self.disk, through_index)?;
         self.state.compacted_index = self.state.compacted_index.max(through_index);
-        // Delete only the log files before `synced.segment`, which is the file with the newest
-        // record. That file must stay even if the snapshot covers all its entries, because the
-        // newest record holds Raft's current term, vote and commit index.
+        // The segment with the newest frame (`synced.segment`) must stay even if the snapshot
+        // covers all its entries, because that frame holds the current hard state.
         let LogState {
             segments,
             synced,
@@ -263,10 +264,9 @@ impl<D: Disk> Wal<D> {
 
     /// Makes the result of crash recovery durable, so that the next start finds the same state.
     ///
-    /// A server may have crashed after saving a snapshot from the leader, but before discarding its
-    /// outdated log entries. Recovery has then discarded the entries in memory, and this appends a
-    /// record that says so. A log that has any records afterwards ends with an empty one, which
-    /// tells the next recovery that all earlier records were synced.
+    /// A reset frame is due if the server crashed after saving a snapshot from the leader, but
+    /// before discarding its outdated entries. Afterwards the log is empty or ends with a closing
+    /// frame.
     fn persist_recovery(&mut self) -> Result<(), AppendError> {
         if self.state.reset_due {
             self.write_frame(&self.empty_frame(FLAG_CLOSING | FLAG_RESET))?;
@@ -287,9 +287,7 @@ impl<D: Disk> Wal<D> {
         dropped.map(|_| ()).map_err(|error| self.fail(&error))
     }
 
-    /// Builds a log record without entries, whose only purpose is to carry `flags`. For example,
-    /// `FLAG_CLOSING` proves to crash recovery that the previous record was durable. Every record
-    /// stores Raft's term, vote and commit index, so this one repeats their current values.
+    /// Builds a frame without entries, which carries `flags` and repeats the current hard state.
     fn empty_frame(&self, flags: u8) -> NewFrame<'static> {
         let LogState {
             hard_state,
@@ -373,8 +371,7 @@ impl<D: Disk> Wal<D> {
             return result;
         }
 
-        // The disk is full. The log can gain space by deleting its `ballast`, a dummy file that it
-        // keeps for this purpose. Do not delete the file if the record to write is so large that it
+        // The disk is full. Delete the ballast to gain space, unless the frame is so large that it
         // still would not fit.
         if segments::segment_bytes(frame_bytes) > self.options.ballast_bytes {
             return result;
@@ -389,16 +386,14 @@ impl<D: Disk> Wal<D> {
 
     /// Ensures that the active segment has room for a frame, by starting another one if necessary.
     fn make_room_for(&mut self, new: &NewFrame<'_>, frame_bytes: u64) -> Result<(), AppendError> {
-        // Leave room in the log file for an empty record (`FLAG_CLOSING`) after `new`. It may be
-        // written once `new` is synced, to tell crash recovery that `new` was durable.
+        // Leave room for the closing frame that may follow `new` to prove that it was durable.
         let needed_bytes = if new.is_closing() {
             frame_bytes
         } else {
             frame_bytes + FRAME_HEADER_BYTES as u64
         };
-        // The ballast (a file that reserves space for when the disk is full) is normally created
-        // when the log is idle. A busy log may never be idle, so also create it before the log
-        // first needs another segment.
+        // The ballast is normally created when the log is idle. A busy log may never be idle, so
+        // also create the ballast before the log first needs another segment.
         if self.ballast.is_due() && !self.state.segments.has_room(needed_bytes) {
             self.ballast
                 .restore(&mut self.disk)
@@ -450,20 +445,15 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Updates `self.state`, the log's bookkeeping in memory, after the record `new` has been
-    /// written and synced. `end_offset` is where the record ends in its file.
+    /// Updates the log's state in memory after the frame `new` has been written and synced.
+    /// `end_offset` is where the frame ends in its segment.
     fn record_frame(&mut self, new: &NewFrame<'_>, end_offset: u64) {
         let state = &mut self.state;
         let first_index = new.entries.first().map(|entry| entry.index);
         let last_entry_index = new.entries.last().map(|entry| entry.index);
-        // The record that was just written (`new`) can make stored entries obsolete in two ways. It
-        // may discard the whole log in favour of a snapshot, or it may overwrite the log's tail
-        // with a new leader's entries. In both cases, pass the first obsolete index to `supersede`.
-        // Otherwise those entries would still count as needed, and compaction could not delete
-        // their files.
+        // A reset makes all stored entries obsolete, and a new leader's entries may overwrite the
+        // tail. Mark those with `supersede`, or compaction could not delete their files.
         if new.is_reset() {
-            // This record discards the whole log in favour of a snapshot that ends at
-            // `new.floor_index`. So mark all stored entries as obsolete, from index 1 on.
             let first_index_of_log = 1;
             state.segments.supersede(first_index_of_log);
             state.floor_index = new.floor_index;
@@ -534,10 +524,6 @@ impl<D: Disk> Wal<D> {
         }
     }
 }
-
-/// The frame buffer is freed after use if it has grown beyond this size, so that one large batch
-/// does not occupy memory forever.
-const SCRATCH_BYTES_KEPT: usize = 1 << 20;
 
 fn refused<T>(reason: String) -> Result<T, AppendError> {
     Err(AppendError::Refused { reason })
