@@ -11,6 +11,11 @@ use std::{fmt, mem, vec};
 
 use crate::iter::{IntoIter, IntoKeys, IntoValues, Iter, IterMut, Keys, Values, ValuesMut};
 
+/// The maximum number of entries in a chunk. Larger chunks would make each insertion or removal
+/// shift more entries. Smaller chunks would lengthen the list of chunks, which has to be shifted
+/// whenever a chunk is added or removed.
+pub(crate) const CHUNK_ENTRIES_MAX: usize = 64;
+
 /// A map that iterates in the order of its keys.
 #[derive(Clone)]
 pub struct SortedMap<K, V> {
@@ -101,10 +106,8 @@ impl<K, V> SortedMap<K, V> {
         // `compare` never returns `Equal`, so the search ends just after the last key for which
         // `is_low` is true.
         let (Ok(at) | Err(at)) = self.search_by(compare);
-        // `at` is the position just after the last key for which `is_low` is true, so step back by
-        // one entry. `search_by` picks the last chunk that starts with such a key, so the entry is
-        // in the same chunk as `at`. If `at.offset` is 0, no chunk starts with such a key, and
-        // there is no entry to return.
+        // Step back by one entry. The search ends at offset 0 only if `is_low` is true for no key,
+        // so the entry is in the same chunk.
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))
     }
@@ -276,26 +279,33 @@ impl<K, V> SortedMap<K, V> {
         if self.is_empty() {
             self.chunks.insert(0, Vec::new());
         } else if self.chunk_mut(at).len() == CHUNK_ENTRIES_MAX {
-            // Keys often arrive in ascending order, and splitting in the middle would then leave
-            // every chunk half empty. A new highest key therefore starts a new chunk.
-            let is_highest = at.chunk + 1 == self.chunks.len() && at.offset == CHUNK_ENTRIES_MAX;
-            let cut = if is_highest {
-                CHUNK_ENTRIES_MAX
-            } else {
-                CHUNK_ENTRIES_MAX / 2
-            };
-            let upper_part = self.chunk_mut(at).split_off(cut);
-            self.chunks.insert(at.chunk + 1, upper_part);
-            if at.offset >= cut {
-                at = Position {
-                    chunk: at.chunk + 1,
-                    offset: at.offset - cut,
-                };
-            }
+            at = self.split_full_chunk(at);
         }
         self.chunk_mut(at).insert(at.offset, (key, value));
         self.len += 1;
         at
+    }
+
+    /// Splits the full chunk that contains `at`, to make room for an entry there. Returns where
+    /// that entry belongs after the split.
+    fn split_full_chunk(&mut self, at: Position) -> Position {
+        // Keys often arrive in ascending order, and splitting in the middle would then leave
+        // every chunk half empty. A new highest key therefore starts a new chunk.
+        let is_highest = at.chunk + 1 == self.chunks.len() && at.offset == CHUNK_ENTRIES_MAX;
+        let cut = if is_highest {
+            CHUNK_ENTRIES_MAX
+        } else {
+            CHUNK_ENTRIES_MAX / 2
+        };
+        let upper_part = self.chunk_mut(at).split_off(cut);
+        self.chunks.insert(at.chunk + 1, upper_part);
+        if at.offset < cut {
+            return at;
+        }
+        Position {
+            chunk: at.chunk + 1,
+            offset: at.offset - cut,
+        }
     }
 
     /// Removes an entry. If that merges chunks, `at` is updated so that a scan can continue there.
@@ -308,9 +318,8 @@ impl<K, V> SortedMap<K, V> {
             // chunk is removed, `at` points to the start of the next chunk.
             self.chunks.remove(at.chunk);
         } else if at.chunk > 0 && self.should_merge_with_next(at.chunk - 1) {
-            // The chunk has become small enough to be appended to the previous chunk. The caller
-            // continues its scan from the position `at`, so move `at` along with the appended
-            // entries.
+            // The chunk is small enough to be appended to the previous chunk. Move the position
+            // `at` along with the appended entries, so that a scan can continue there.
             at.chunk -= 1;
             at.offset += self.chunk_mut(*at).len();
             self.merge_with_next(at.chunk);
@@ -498,8 +507,3 @@ fn bisect(len: usize, compare: &dyn Fn(usize) -> Ordering) -> Result<usize, usiz
     }
     Err(low)
 }
-
-/// The maximum number of entries in a chunk. Larger chunks would make each insertion or removal
-/// shift more entries. Smaller chunks would lengthen the list of chunks, which has to be shifted
-/// whenever a chunk is added or removed.
-pub(crate) const CHUNK_ENTRIES_MAX: usize = 64;

@@ -1,9 +1,10 @@
-//! The permissions that each write needs. A write that replaces a row also needs permission for
-//! the old row. A write needs the same permissions inside a transaction as it does on its own.
+//! The permissions that each write needs. A write that replaces a row also needs permission for the
+//! old row. A write needs the same permissions inside a transaction as it does on its own.
 //!
 //! `Key.write(name)` stands for the permission to write that key, and `.and_below()` extends it to
-//! all names with that prefix. A `Denial` means that a permission is missing. A `Refusal` means
-//! that the write is turned down for another reason, such as a row that does not exist.
+//! all names with that prefix. Resources without names, such as `Operator`, take `""`. A `Denial`
+//! means that a permission is missing. A `Refusal` means that the write is turned down for another
+//! reason, such as a row that does not exist.
 //!
 //! Source: Consul 2.1 documentation, "ACL Required" of each route; recording acl/denied.
 
@@ -104,20 +105,30 @@ pub fn admit(
         Command::Acl(AclCommand::Delete(AclKind::Token, id))
             if id.eq_ignore_ascii_case(permissions.accessor()) =>
         {
-            // A token may delete itself only if an auth method created it: that is a logout.
-            let is_logout = view
-                .acl()
-                .get(AclKind::Token, id)
-                .is_some_and(|row| !row.method().is_empty());
-            if !is_logout {
-                permissions.require(Acl.write(""))?;
-                let message = "Deletion of the request's own token is not permitted".to_owned();
-                return Ok(Some(Outcome::Refused(Refusal::Acl(message))));
-            }
+            return admit_self_deletion(view, permissions, id);
         }
         Command::Backup(_) | Command::Acl(_) => permissions.require(Acl.write(""))?,
     }
     Ok(None)
+}
+
+/// Decides whether the token `id` may delete itself. It may only if an auth method created it,
+/// because the deletion is then a logout.
+fn admit_self_deletion(
+    view: &View,
+    permissions: &Permissions,
+    id: &str,
+) -> Result<Option<Outcome>, Denial> {
+    let is_logout = view
+        .acl()
+        .get(AclKind::Token, id)
+        .is_some_and(|row| !row.method().is_empty());
+    if is_logout {
+        return Ok(None);
+    }
+    permissions.require(Acl.write(""))?;
+    let message = "Deletion of the request's own token is not permitted".to_owned();
+    Ok(Some(Outcome::Refused(Refusal::Acl(message))))
 }
 
 /// Checks that the caller may register a service instance. A proxy receives the requests for its
@@ -184,9 +195,9 @@ pub fn op_denials(
                 catalog.authorize_service(node, row)
             }
             TxnOp::Check(_, row) => {
-                let includes_service =
+                let is_service_authorized =
                     written_services.contains(&(&row.node, row.service_id.clone()));
-                catalog.authorize_check(&row.node, row, includes_service)
+                catalog.authorize_check(&row.node, row, is_service_authorized)
             }
         };
         if let Err(denial) = result {
@@ -219,10 +230,8 @@ impl CatalogWrite<'_> {
             CatalogCommand::Batch(commands) => {
                 for command in commands {
                     let refusal = self.authorize_command(command)?;
-                    // `refusal` is set if, for example, the command refers to a service or check
-                    // that does not exist. If the command is a registration, refuse the whole
-                    // batch. If it is a deregistration, carry on, because agents often deregister
-                    // something that is already gone.
+                    // A refused registration refuses the whole batch. A refused deregistration does
+                    // not, because agents often deregister something that is already gone.
                     if refusal.is_some() && matches!(command, CatalogCommand::Register(_)) {
                         return Ok(refusal);
                     }
@@ -249,11 +258,11 @@ impl CatalogWrite<'_> {
             return Ok(Some(refusal));
         }
         for check in &register.checks {
-            let includes_service = register
+            let is_service_authorized = register
                 .service
                 .as_ref()
                 .is_some_and(|service| service_id_of(service) == check.service_id);
-            self.authorize_check(node, check, includes_service)?;
+            self.authorize_check(node, check, is_service_authorized)?;
         }
         Ok(None)
     }
@@ -280,17 +289,16 @@ impl CatalogWrite<'_> {
         let node = self.registered_name(&deregister.node);
         let service_id = deregister.service_id.as_ref().filter(|id| !id.is_empty());
         let check_id = deregister.check_id.as_ref().filter(|id| !id.is_empty());
-        // Removing a service instance or one of its checks needs permission for that instance, so
-        // find the instance's id. The id is empty for a check of the node itself. If the instance
-        // or check to remove does not exist, the result is `Err` with a message for the client.
-        let owner_or_unknown = match (service_id, check_id) {
+        // The owner is the service instance that is removed, or the one whose check is removed. Its
+        // id is empty for a check of the node itself.
+        let owner_id = match (service_id, check_id) {
             (Some(id), _) => match self.tables.service(node, id) {
-                Some(_) => Ok(id),
-                None => Err(format!("Unknown service ID '{id}'")),
+                Some(_) => id,
+                None => return Ok(self.refuse_unknown(node, format!("Unknown service ID '{id}'"))),
             },
             (None, Some(id)) => match self.tables.check(node, id) {
-                Some(check) => Ok(&check.service_id),
-                None => Err(format!("Unknown check ID '{id}'")),
+                Some(check) => &check.service_id,
+                None => return Ok(self.refuse_unknown(node, format!("Unknown check ID '{id}'"))),
             },
             (None, None) => {
                 self.permissions.require(Node.write(node))?;
@@ -298,15 +306,6 @@ impl CatalogWrite<'_> {
             }
         };
 
-        let owner_id = match owner_or_unknown {
-            Ok(id) => id,
-            // The service or check to remove does not exist, so it is unknown which service's
-            // permission would be needed. Write permission for the node covers everything on the
-            // node, so let the request pass if the caller has it. Any other caller gets an
-            // "unknown" error.
-            Err(_) if self.permissions.allows(Node.write(node)) => return Ok(None),
-            Err(message) => return Ok(Some(Refusal::Acl(message))),
-        };
         if let Err(owner_denial) = self.authorize_owner(node, owner_id) {
             // Write permission for the node also allows removing its services and checks. If the
             // caller lacks that too, report the original error, `owner_denial`.
@@ -315,6 +314,16 @@ impl CatalogWrite<'_> {
                 .map_err(|_| owner_denial)?;
         }
         Ok(None)
+    }
+
+    /// Refuses to remove a service or check that does not exist, because it is unknown which
+    /// service's permission that would need. A caller who may write the node is not refused.
+    fn refuse_unknown(&self, node: &NodeName, message: String) -> Option<Refusal> {
+        if self.permissions.allows(Node.write(node)) {
+            None
+        } else {
+            Some(Refusal::Acl(message))
+        }
     }
 
     /// Checks the permissions for writing a node. The write replaces any node that has the same id
@@ -345,16 +354,15 @@ impl CatalogWrite<'_> {
 
     /// Checks the permissions for writing a health check.
     ///
-    /// `includes_service` is true if the same registration also writes the service that the check
-    /// belongs to. This function then does not ask for permission on that service again, because
-    /// `authorize_service` has already done so.
+    /// `is_service_authorized` is true if the same request also writes the check's service, so that
+    /// `authorize_service` has already asked for permission on that service.
     fn authorize_check(
         &self,
         node: &NodeName,
         row: &CheckRow,
-        includes_service: bool,
+        is_service_authorized: bool,
     ) -> Result<(), Denial> {
-        if !includes_service || row.service_id.is_empty() {
+        if !is_service_authorized || row.service_id.is_empty() {
             self.authorize_owner(node, &row.service_id)?;
         }
 

@@ -4,7 +4,7 @@
 //! search followed by a few steps along those pointers.
 //!
 //! A `Need` is a requested access to one name, or to all names with a prefix. The rules *below* a
-//! prefix are those whose names start with it.
+//! prefix are those whose names start with it. A *scope* is the name or prefix that a rule is for.
 
 use std::sync::Arc;
 
@@ -44,14 +44,17 @@ impl CompiledRule {
     }
 }
 
+/// Names and prefixes, sorted by `scope_key`. Each value holds a rule that supplies the name or
+/// prefix, and the permissions that a token has used on it.
+type Scopes<'a> = SortedMap<(Resource, &'a String, bool), (&'a Rule, Vec<&'a Rule>)>;
+
 impl Authorizer {
     pub fn new(policies: &[NamedRules], allows_by_default: bool) -> Authorizer {
         let mut merged = merge_rules(policies);
         add_implied_rules(&mut merged);
 
-        // Each rule points to its parent, the rule with the longest prefix that also matches its
-        // name. The rules are added in sorted order, so a rule's parent has already been added when
-        // `longest_prefix` looks for it.
+        // The rules are added in sorted order, so the shorter prefixes of a rule's name have
+        // already been added when `longest_prefix` looks for its parent.
         let mut authorizer = Authorizer {
             allows_by_default,
             exact: Vec::new(),
@@ -101,40 +104,16 @@ impl Authorizer {
         }
     }
 
-    /// Returns rules that allow the permissions in `used`, and as little else as possible. Any part
-    /// of `used` that this authorizer denies stays denied in the result.
+    /// Returns a minimal policy for a token that has used the permissions in `used`, each given as
+    /// the rule that would grant it. Any part of `used` that this authorizer denies stays denied in
+    /// the result.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
-        // This function builds ACL rules that allow only `used`, the permissions that a token has
-        // actually used. Each permission is stored as the `Rule` that would grant it. Begin by
-        // grouping them by the resource name or prefix that they are for. Each value in `scopes` is
-        // a pair: a rule that supplies the name or prefix, and the permissions used on it.
-        let mut scopes: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
-        for rule in used {
-            let key = scope_key(rule);
-            let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
-            uses.push(rule);
-        }
-        // This function builds a minimal policy from the permissions that a token has used. That
-        // policy must not allow more than the token's current policies do. Suppose that the token
-        // has read the keys under `app/`, and a current rule denies `app/secret`. A new rule that
-        // allows `app/` then needs an exception for `app/secret`. So for each prefix that the token
-        // has used, also collect the names of the current rules under that prefix.
-        for prefix in used.iter().filter(|rule| rule.is_prefix) {
-            for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
-                let key = scope_key(rule);
-                scopes.entry(key).or_insert((rule, Vec::new()));
-            }
-        }
+        let scopes = self.scopes_of(used);
 
         let mut rules: Vec<Rule> = Vec::new();
-        // Build a minimal policy that allows only the permissions that a token has used. To do so,
-        // visit the resource names and prefixes in sorted order, and decide which of them need a
-        // rule.
-        //
-        // `covering_uses` holds the used permissions that apply to the name being visited, and
-        // `covering_rules` holds the new rules that apply to it. For example, a rule for the prefix
-        // `app/` applies to `app/db`. All names with one prefix are adjacent in sorted order, so a
-        // permission or rule can be forgotten at the first name to which it does not apply.
+        // The used permissions and the new rules that apply to the scope being visited, as those
+        // for `app/` apply to `app/db`. Names with one prefix are adjacent in sorted order, so an
+        // entry can be forgotten at the first scope to which it does not apply.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
         for (scope, uses) in scopes.into_values() {
@@ -142,10 +121,8 @@ impl Authorizer {
             covering_uses.extend(uses);
             covering_rules.retain(|rule| covers(rule, scope));
 
-            // This loop builds a minimal policy from the permissions that a token has used. Decide
-            // what access that policy grants to `scope`, a resource name or prefix. Take the
-            // highest access (write is higher than read) that the token has used there and that its
-            // current policies still allow. If there is none, deny access.
+            // Grant the highest access that the token has used for this name or prefix, and that
+            // its current policies still allow.
             let access = covering_uses
                 .iter()
                 .map(|rule| rule.access)
@@ -155,9 +132,8 @@ impl Authorizer {
             let inherited = covering_rules
                 .last()
                 .map_or(Access::Deny, |rule| rule.access);
-            // Generate as few ACL rules as possible. A resource name inherits the access of the
-            // longest prefix rule that matches it, here `inherited`. So add a rule for the current
-            // name or prefix, `scope`, only if it needs a different access.
+            // A name inherits the access of the longest prefix rule that matches it, so it needs a
+            // rule of its own only for a different access.
             if access != inherited {
                 let rule = Rule {
                     access,
@@ -168,6 +144,27 @@ impl Authorizer {
             }
         }
         rules
+    }
+
+    /// Collects the names and prefixes that may need a rule in a minimal policy for the permissions
+    /// in `used`.
+    fn scopes_of<'a>(&'a self, used: &'a [Rule]) -> Scopes<'a> {
+        let mut scopes: Scopes<'a> = SortedMap::new();
+        for rule in used {
+            let key = scope_key(rule);
+            let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
+            uses.push(rule);
+        }
+        // Add the names of the current rules below each used prefix, because the new policy must
+        // not allow more than they do. If `app/secret` is denied now, a new rule that allows `app/`
+        // needs an exception for it.
+        for prefix in used.iter().filter(|rule| rule.is_prefix) {
+            for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
+                let key = scope_key(rule);
+                scopes.entry(key).or_insert((rule, Vec::new()));
+            }
+        }
+        scopes
     }
 
     /// The approximate memory that the compiled rules use, in bytes.

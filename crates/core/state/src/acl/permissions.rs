@@ -1,5 +1,8 @@
 //! The permissions of the sender of a request, and the denial that it gets if one is missing.
 //!
+//! `TokenRules` are the rules of a token in a form that can be sent to an agent. Compiled, they
+//! become the `TokenPermissions` inside `Permissions`, whose method `require` returns a `Denial`.
+//!
 //! Invariant: `Permissions` cannot be serialised, so an agent cannot tell a server what a caller
 //! may do.
 
@@ -13,6 +16,11 @@ use super::{
     ANONYMOUS_ID, Access, Authorizer, Caller, NamedRules, Need, Resource, Rule, UsageCounts,
 };
 use crate::table::compare_by_key;
+
+/// The start of the message for a missing permission. Clients and other servers match it.
+pub const PERMISSION_DENIED: &str = "Permission denied";
+/// The end of the message for an unknown token. Clients match it.
+const UNKNOWN_TOKEN: &str = "ACL not found";
 
 /// The permissions of a caller. Callers with equal permissions see the same rows, so they can share
 /// a cached answer.
@@ -247,11 +255,6 @@ impl Denial {
         matches!(self, Denial::UnknownToken | Denial::NotBootstrapped)
     }
 }
-
-/// The start of the message for a missing permission. Clients and other servers match it.
-pub const PERMISSION_DENIED: &str = "Permission denied";
-/// The end of the message for an unknown token. Clients match it.
-const UNKNOWN_TOKEN: &str = "ACL not found";
 
 /// The kind of an ACL error, as determined from its text. This is for code that has received only
 /// the error message, and not the [`Denial`] itself.

@@ -128,12 +128,10 @@ impl Resolver {
     }
 
     /// Builds the permissions for requests that this agent handles itself, such as those about its
-    /// own services and checks.
+    /// own services and checks. The agent's own `acl.default_policy` replaces the server's.
     ///
     /// `rules` are the rules of the caller's token, as a server has sent them, or `None` if that
-    /// server does not use access control. They include the server's default ACL policy. Each agent
-    /// has its own `acl.default_policy` setting for the requests that it handles, so this function
-    /// uses that setting instead.
+    /// server does not use access control.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Permissions {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
@@ -220,8 +218,7 @@ impl Resolver {
         match token {
             Some(token) => Ok(tables.rules_of(token, datacenter, allows_by_default)),
             None if caller.is_anonymous() => Ok(no_rules),
-            // The caller's token is not in the ACL tables. Refuse it, provided that a leader has
-            // already set up those tables. The arms below handle the time before that.
+            // A leader has set up the ACL tables, so a token that is not in them is unknown.
             None if tables.is_initialized() => Err(self.unknown_token_denial(tables)),
             // This server has access control enabled, but no leader has stored the built-in tokens
             // yet. Either the leader is about to do so, or the leader's own configuration disables

@@ -1,6 +1,10 @@
 //! Validates an ACL row (a token, policy, role, auth method or binding rule) against the tables
 //! before it is stored, and fills in omitted fields.
 //!
+//! `completed` is the entry point. It goes through the row's id, name, details, auth method and
+//! grants, in that order. A `check_*` function only validates, and a `complete_*` function also
+//! changes the row.
+//!
 //! Source: recordings acl/basic, acl/login; Consul 2.1 documentation, "ACL HTTP API".
 
 use tribune_api::duration::GoDuration;
@@ -15,6 +19,8 @@ use crate::level::{LEVEL_EXPIRY, Level};
 pub(super) const RESERVED: &str = "00000000-0000-0000-0000-0000000000";
 pub(super) const TOKEN_TTL_MIN: GoDuration = GoDuration::from_secs(60);
 const NS_PER_MS: i64 = 1_000_000;
+/// The value of a TTL field that the client has not set.
+const NO_TTL: i64 = 0;
 
 /// True if the string is a UUID in its hyphenated form.
 pub fn is_uuid(text: &str) -> bool {
@@ -93,10 +99,8 @@ pub(super) fn completed(
     Ok(row)
 }
 
-/// Checks that the auth method that `row` refers to, if any, exists.
-///
-/// An update of an existing global token can pass even without its auth method, because that method
-/// may exist only in another datacenter.
+/// Checks that the auth method that `row` refers to, if any, exists. An update of a global token is
+/// exempt.
 fn check_method_exists(
     tables: &AclTables,
     row: &AclRow,
@@ -105,12 +109,10 @@ fn check_method_exists(
 ) -> Result<(), AclWriteError> {
     let method = row.method();
     let is_method_valid = method.is_empty() || tables.get(AclKind::Method, method).is_some();
-    // Allow updating a global token whose auth method is unknown here. Auth methods are not
-    // replicated, so after this datacenter is promoted to primary, the method exists only in the
-    // former primary.
-    //
-    // Log formats older than `LEVEL_EXPIRY` refused this update. They must still refuse it, so that
-    // replaying an old log entry gives the same result as it did originally.
+    // Auth methods are not replicated, so after this datacenter is promoted to primary, a global
+    // token's method may exist only in the former primary. Log formats older than `LEVEL_EXPIRY`
+    // still refuse an update of such a token, so that replaying an old log entry gives its original
+    // result.
     let may_be_elsewhere = level >= LEVEL_EXPIRY && !is_new && row.is_global();
     if !is_method_valid && !may_be_elsewhere {
         return Err(AclWriteError::UnknownMethod(method.to_owned()));
@@ -168,7 +170,7 @@ fn check_method(method: &MethodDetails) -> Result<(), AclWriteError> {
         return Err(AclWriteError::UnknownLocality);
     }
     let ttl = GoDuration(method.token_ttl_ns);
-    if ttl.0 != 0 && ttl < TOKEN_TTL_MIN {
+    if ttl.0 != NO_TTL && ttl < TOKEN_TTL_MIN {
         return Err(AclWriteError::MethodTtlTooShort(ttl));
     }
     Ok(())
@@ -219,15 +221,18 @@ fn complete_new_token(
     if !is_free {
         return Err(AclWriteError::IdInUse { field: "SecretID" });
     }
+    complete_expiration(token, now_ms)
+}
 
-    // A request may give a TTL (0 if absent) or an expiration time, but not both.
+/// Validates the lifetime of a new token, and stores it as an expiration time. A request may give a
+/// TTL or an expiration time, but not both.
+fn complete_expiration(token: &mut TokenDetails, now_ms: u64) -> Result<(), AclWriteError> {
     let requested_ttl_ns = std::mem::take(&mut token.ttl_ns);
     let ttl_ns = match (requested_ttl_ns, token.expires_ms) {
-        (0, None) => return Ok(()),
-        // The TTL is the expiration time minus the current time. Both are unsigned, so subtract
-        // with wrapping and cast to a signed number. An expiration time in the past then gives a
-        // negative TTL.
-        (0, Some(expires_ms)) => expires_ms
+        (NO_TTL, None) => return Ok(()),
+        // Subtract with wrapping and cast to a signed number, so that an expiration time in the
+        // past gives a negative TTL.
+        (NO_TTL, Some(expires_ms)) => expires_ms
             .wrapping_sub(now_ms)
             .cast_signed()
             .saturating_mul(NS_PER_MS),
@@ -262,7 +267,7 @@ fn complete_updated_token(
         return refuse_change("AuthMethod");
     }
     let has_other_expiration = token.expires_ms.is_some() && token.expires_ms != old.expires_ms;
-    if token.ttl_ns != 0 || has_other_expiration {
+    if token.ttl_ns != NO_TTL || has_other_expiration {
         return refuse_change("expiration time");
     }
 

@@ -163,13 +163,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
         }
         AclCommand::BuiltIn(_) => Outcome::Done,
         AclCommand::RemoveExpired => {
-            let expired: Vec<_> = age_clock::removable_tokens(writer.tables)
-                .take(EXPIRED_PER_ENTRY_MAX)
-                .cloned()
-                .collect();
-            for id in &expired {
-                remove(writer, AclKind::Token, id);
-            }
+            remove_expired(writer);
             Outcome::Done
         }
         AclCommand::Copy(changes) => {
@@ -186,10 +180,8 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
 fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteError> {
     let replaced = age_clock::expired_conflicting_tokens(writer.tables, row);
 
-    // A new token may reuse the accessor id or the secret of an expired token, which is then
-    // deleted. Validation would reject the new token as a duplicate if it saw the expired one. So
-    // validate against a clone of the ACL tables without the tokens in `replaced`. The real tables
-    // stay unchanged if validation fails.
+    // Validation would reject the new token as a duplicate of the expired tokens that it replaces,
+    // so validate against a clone without them. The real tables stay unchanged if validation fails.
     let mut remaining = writer.tables.acl.clone();
     for id in &replaced {
         remaining.remove(AclKind::Token, id);
@@ -211,6 +203,17 @@ fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteErro
         remove(writer, AclKind::Token, id);
     }
     Ok(put(writer, row))
+}
+
+/// Removes up to `EXPIRED_PER_ENTRY_MAX` expired tokens.
+fn remove_expired(writer: &mut Writer<'_>) {
+    let expired: Vec<_> = age_clock::removable_tokens(writer.tables)
+        .take(EXPIRED_PER_ENTRY_MAX)
+        .cloned()
+        .collect();
+    for id in &expired {
+        remove(writer, AclKind::Token, id);
+    }
 }
 
 /// Records that the ACL tables hold data that was replicated from the primary datacenter. This also
@@ -286,12 +289,9 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
         token.created_ms = old_token.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
     }
     let is_update = old.is_some();
-    // Decide whether this write can change what any caller may do. An update can. A new row
-    // normally cannot, because no token links to it yet.
-    //
-    // The exception is the leader's initial setup of the ACL tables. Before that setup, a request
-    // with an unknown token is allowed if the default policy is "allow". Afterwards, such a request
-    // is refused.
+    // A new row normally changes nobody's permissions, because no token links to it yet. The
+    // initial setup of the ACL tables does: it ends the time in which a default policy of "allow"
+    // admits unknown tokens.
     let changes_permissions = is_update || !tables.is_initialized();
     if row.is_global() {
         writer.global_rows.push(RowId::acl(row.kind(), &row.id));
@@ -334,27 +334,23 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
 /// Removes the binding rules and tokens of an auth method that is being deleted.
 fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     let tables_before = writer.tables.acl.clone();
-    // Deleting an auth method deletes the tokens that it has issued, which the loop below finds by
-    // the method's name. In a secondary datacenter, the loop must skip global tokens. They are
-    // replicated from the primary, and may have been issued by another datacenter's auth method of
-    // the same name. `guarded` returns `Some` if this datacenter holds read-only replicas of the
-    // primary's ACL rows.
-    let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
+    // A secondary datacenter's global tokens are replicated from the primary, and may come from
+    // another datacenter's auth method of the same name. So do not remove them by the method's
+    // name.
+    let has_read_only_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     for row in tables_before.all() {
         if !row.method().eq_ignore_ascii_case(method) {
             continue;
         }
-        if keeps_copies && row.is_global() {
+        if has_read_only_copies && row.is_global() {
             continue;
         }
         remove(writer, row.kind(), &row.id);
     }
 
     note_deleted_method(writer, method);
-    // In a secondary datacenter, the loop above has left all global tokens alone, because a token
-    // may come from another datacenter's auth method of the same name. `queue_revocations` finds
-    // the global tokens that the deleted method really has issued. Remove those here. The primary
-    // is later asked to delete them too.
+    // In a secondary datacenter, remove the global tokens that the deleted auth method really has
+    // issued. The primary is later asked to delete them too.
     for accessor in queue_revocations(writer, method) {
         remove(writer, AclKind::Token, &accessor);
     }

@@ -15,13 +15,11 @@ use crate::ids::Index;
 /// The minimum time between two `AgeMark`s, which record when log entries were written. The age of
 /// a recent entry is therefore accurate to about this much.
 const MARK_INTERVAL_MS: u64 = 1000;
-/// How precisely the age of an old log entry is known: dropping stored times may lower the age by
-/// at most the age divided by this number, which is 1 %. Exact ages would need a stored time for
-/// every entry. At this precision, about 2,000 stored times cover ten years.
+/// Thinning out the `AgeMark`s may lower the age of a log entry by at most that age divided by this
+/// number, which is 1 %. At this precision, about 2,000 marks cover ten years.
 const PRECISION_PARTS: u64 = 100;
-/// The clock remembers when past log entries were written, in a list of `AgeMark`s. To keep that
-/// list short, it drops the marks that add little precision. That takes a pass over the whole list,
-/// so it is done only when the list's length is a multiple of this number.
+/// The list of `AgeMark`s is thinned out when its length is a multiple of this number. It is not
+/// done more often, because it takes a pass over the whole list.
 const MERGE_EVERY_MARKS: usize = 32;
 
 /// A clock that measures how long the cluster has been running. It also remembers roughly what time
@@ -39,15 +37,13 @@ pub struct AgeClock {
     /// between that timestamp and the next entry's. `None` if the next entry may come from a new
     /// leader, because the difference between two machines' clocks does not measure elapsed time.
     last_stamp_ms: Option<u64>,
-    /// Pairs of a log index and the cluster's running time when that index had been reached, oldest
-    /// first. They are used to look up how long ago a log entry was written. For an entry from
-    /// before the first pair, the age is counted from that pair.
+    /// This clock's past readings, oldest first. The age of a log entry from before the first mark
+    /// is counted from that mark.
     marks: Arc<Vec<AgeMark>>,
 }
 
-/// A past reading of the `AgeClock`, the clock that measures how long the cluster has been running.
-/// It says that all log entries up to the index `through` had been written when the clock showed
-/// `at_ms`.
+/// A past reading of the `AgeClock`: all log entries up to the index `through` had been written
+/// when the clock showed `at_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 struct AgeMark {
     through: Index,
@@ -75,8 +71,7 @@ impl AgeClock {
         self.now_ms
     }
 
-    /// This clock measures how long the cluster has been running, by adding up the time between log
-    /// entries. Returns what it would show if the next entry had the wall-clock timestamp
+    /// Returns what this clock would show if the next log entry had the wall-clock timestamp
     /// `stamp_ms`.
     ///
     /// Returns `None` if `stamp_ms` is before the last entry's timestamp. Also returns `None` right
@@ -91,9 +86,7 @@ impl AgeClock {
         let position = self.marks.partition_point(|mark| mark.through < index);
         match self.marks.get(position) {
             Some(mark) => self.now_ms.saturating_sub(mark.at_ms),
-            // An entry's age is counted from the first mark (a recorded pair of log index and time)
-            // at or after its index. There is no such mark yet, so the entry may have been written
-            // just now.
+            // No mark covers this log entry yet, so it may have been written just now.
             None => 0,
         }
     }
@@ -110,10 +103,8 @@ impl AgeClock {
     /// Advances this clock by the time that has passed since the previous log entry. `index` and
     /// `stamp_ms` are the index and the wall-clock timestamp of the entry being applied.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
-        // `self.now_ms` is still the time at which the previous log entry was applied. Before
-        // updating it, pair it with that entry's index, so that the entry's age can be looked up
-        // later. With the updated time, an entry from before an idle hour would seem to have been
-        // written just now.
+        // Date the previous log entry before the clock advances. Otherwise an entry from before an
+        // idle hour would seem to have been written just now.
         let previous_entry = AgeMark {
             through: Index(index.0.saturating_sub(1)),
             at_ms: self.now_ms,
@@ -123,13 +114,9 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // A mark records the time by which a log index was reached, so that the age of data can
-            // be looked up by its index. Store about one mark per `MARK_INTERVAL_MS`.
-            //
-            // Measure that interval up to the current time, although the new mark would describe
-            // the previous log entry. This way, the last entry before an idle period gets a mark.
-            // Otherwise its age would be counted from a mark after the idle period, and the data
-            // that it wrote would expire late.
+            // Measure the interval up to the current time, although the new mark is for the
+            // previous log entry. This gives the last entry before an idle period a mark, without
+            // which the data that it wrote would expire late.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
@@ -156,26 +143,20 @@ impl AgeClock {
         let marks = Arc::make_mut(&mut self.marks);
         marks.push(mark);
         if marks.len().is_multiple_of(MERGE_EVERY_MARKS) {
-            *marks = merge_marks(marks, self.now_ms);
+            *marks = thin_out(marks, self.now_ms);
         }
     }
 }
 
-/// Thins out `marks` to save space. Each mark pairs a log index with the time by which that entry
-/// had been written.
-///
-/// A log entry is dated by the first mark at or after its index. If that mark is dropped, the entry
-/// is dated by a later mark. An entry can thus seem younger than it is, but never older.
-/// [`PRECISION_PARTS`] limits the error.
-fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
+/// Drops the marks that add little precision. The log entries of a dropped mark are dated by a
+/// later mark, so they can seem younger than they are, but never older. [`PRECISION_PARTS`] limits
+/// the error.
+fn thin_out(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // Each mark records the time by which a log index was reached, and a log entry's age is
-        // counted from the first mark at or after it. Decide whether the mark `_last` can be
-        // dropped to save space. The age of its entries would then be counted from the following
-        // mark, `mark`, so they would seem younger than they are. The error is at most the time
-        // from `second_last` to `mark`. Drop `_last` if that is small compared with the age of
-        // those entries.
+        // Without the last kept mark, its log entries would be dated by `mark`. The error is at
+        // most the time from `second_last` to `mark`, so drop the last mark if that is small
+        // compared with the age of those entries.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);

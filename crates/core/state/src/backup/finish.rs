@@ -28,19 +28,11 @@ use crate::{push, session};
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
 
-    // A backup from a secondary datacenter holds ACL data that was replicated from the primary, and
-    // the restored data must be marked as replicated below. Only a secondary stores its primary's
-    // CA roots in `ca.primary`, so that field reveals such a backup.
+    // Only a secondary datacenter stores its primary's CA roots in `ca.primary`.
     let is_from_secondary = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
-    // If the backup comes from a secondary datacenter, its ACL data is a replica of the primary's.
-    // Record that in `has_acl_copies`, so that this datacenter, for example, asks the primary about
-    // tokens that it does not know.
-    //
-    // Older versions of Tribune do not set the flag here, and all servers must apply a restore in
-    // the same way. `has_begun` is true once all servers run a version that is new enough.
-    if is_from_secondary && writer.tables.copies.has_begun() {
-        writer.tables.settings.has_acl_copies = true;
+    if is_from_secondary {
+        mark_acl_as_replicated(writer);
     }
 
     push::stop_all(writer);
@@ -71,6 +63,17 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     writer.events.extend([Event::Restored, Event::Reset]);
 }
 
+/// Records that the restored ACL data is a replica of the primary datacenter's, so that this
+/// datacenter, for example, asks the primary about tokens that it does not know.
+fn mark_acl_as_replicated(writer: &mut Writer<'_>) {
+    // Older versions of Tribune lack this step, and all servers must apply a restore in the same
+    // way. So skip it until all servers run a version that is new enough.
+    let are_all_servers_upgraded = writer.tables.copies.has_begun();
+    if are_all_servers_upgraded {
+        writer.tables.settings.has_acl_copies = true;
+    }
+}
+
 /// Emits the events that tell the leader how a full restore changes the sessions. Every current
 /// session is reported as ended, and every session in the backup as begun, so a session that is in
 /// both ends and begins again.
@@ -84,9 +87,7 @@ fn report_session_changes(
 ) {
     let tables = &*writer.tables;
     for row in tables.sessions.iter() {
-        // `kv.held` lists the current locks as `(session id, key)` pairs. `seconds_of` returns the
-        // second element of each pair for this session, that is, the keys that the session has
-        // locked.
+        // `kv.held` lists the current locks as `(session id, key)` pairs.
         let held_keys = tables.kv.held.seconds_of(row.id);
         let is_lost = |key: &&Key| staged_kv.lock(key).session != Some(row.id);
         let released = held_keys.filter(is_lost).cloned().collect();
@@ -99,13 +100,11 @@ fn report_session_changes(
 /// Replaces the history of KV changes with that of the backup, or empties it if the backup has
 /// none. `highest` is the highest index in the backup, and `index` that of the restore.
 fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, index: Index) {
-    // Use the backup's history of KV changes if it has one. `has_begun` is false for a history in
-    // which recording was never started.
-    if staged.has_begun() {
+    let backup_has_history = staged.has_begun();
+    if backup_has_history {
         let previous_history = replace(&mut tables.history, staged);
-        // Older versions of Tribune do not call `keep_off` during a restore, and replaying an old
-        // log entry must give its original result. So call it only once the cluster has upgraded to
-        // the log format `LEVEL_SAFETY`, which is what `has_safety_rules` tests.
+        // Log formats older than `LEVEL_SAFETY` lack this step, and replaying an old log entry must
+        // give its original result.
         if tables.has_safety_rules() {
             // Operators turn off the change history for keys that hold secrets, so that no old
             // values are kept. An older backup must not silently turn it back on.
@@ -229,10 +228,8 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
             .node(&node.node)
             .is_some_and(|namesake| namesake.id != node.id);
         if is_name_taken {
-            // `node` belongs to an agent that is running, so it must stay registered after the
-            // restore. But the backup has a different node with the same name. Remove only that
-            // node's row. Its services and sessions refer to it by name, so they will belong to
-            // `node`, which `put_node` registers below.
+            // Remove only the row of the backup's node. Its services and sessions refer to it by
+            // name, so they pass to the running agent's node, which is registered below.
             restored.unload_node(&node.node);
         }
         // Ignore the results. These writes fail only if a node with a different id has the same

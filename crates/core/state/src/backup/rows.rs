@@ -35,6 +35,9 @@ pub const RESTORE_BYTES_MAX: u64 = 8 << 30;
 /// below 2^53, because some JSON parsers round larger integers. A limit of 2^52 leaves plenty of
 /// room for the writes that follow.
 pub const INDEX_MAX: u64 = 1 << 52;
+/// The longest duration that a backup's autopilot settings may contain, so that adding it to other
+/// times cannot overflow. `INDEX_MAX` is just a convenient large number.
+const AUTOPILOT_SECS_LIMIT: u64 = INDEX_MAX;
 
 /// One row of a backup. Variants are appended, never reordered, because archives store the number
 /// of each variant.
@@ -165,9 +168,7 @@ impl Row {
                 let longest_time = settings
                     .last_contact_threshold
                     .max(settings.server_stabilization_time);
-                // Limit these durations, so that adding them to other times cannot overflow. They
-                // have nothing to do with indexes: `INDEX_MAX` is just a convenient large limit.
-                longest_time.as_secs() <= INDEX_MAX
+                longest_time.as_secs() <= AUTOPILOT_SECS_LIMIT
             }
             _ => true,
         };

@@ -223,11 +223,9 @@ impl StagedRestore {
             row = Arc::new(row.without_session());
         }
         if let Some(replaced) = self.tables.kv.put(row) {
-            // A well-formed backup contains each key once, but the tables must stay consistent even
-            // if it has a key twice. For a key that was written only once, the KV history reads the
-            // time and author of that write from the key's row. That row has just been replaced, so
-            // copy this information into the history's own table, as any other overwrite of a key
-            // does.
+            // A malformed backup has this key twice. The KV history may have relied on the replaced
+            // row for the time and author of its write, so copy them into the history's own table,
+            // as any other overwrite does.
             self.tables.history.convert_to_list(&replaced);
         }
     }

@@ -1,10 +1,12 @@
 //! A restore replaces the ACL tokens, but agents and operators still hold the present ones. This
-//! module adds the tokens that they need to those of the backup. Throughout, `present` is the ACL
-//! tables of the running cluster, and `restored` those of the backup. A "manager" is a token that
-//! may write ACLs. `row` is a token in `present`, and `old` is its version in the backup.
+//! module adds the tokens that they need to those of the backup: `keep_needed` asks `token_need`
+//! about each token, and `keep_token` copies it. A token from a login is removed with its auth
+//! method, unless that would lock out the operator or a node.
 //!
-//! A token from a login is removed with its auth method, unless that would lock out the operator or
-//! a node.
+//! Throughout, `present` is the ACL tables of the running cluster, and `restored` those of the
+//! backup. `row` is a token in `present`, and `saved` is its version in the backup. A "manager" is
+//! a token that may write ACLs.
+//!
 //! Invariant: a token that is kept loses no rule, and no other token gains any.
 
 use std::collections::BTreeSet;
@@ -66,23 +68,22 @@ pub struct TokenUse {
     pub copied: BTreeSet<String>,
 }
 
-/// Keeps a restore from locking out agents and operators. Copies the tokens that they still need
-/// from the cluster's current ACL tables, `present`, into the backup's tables, `restored`. Returns
-/// a summary of the tokens that the restore keeps, removes and adds.
+/// Copies the tokens that agents and operators still need from the cluster's current ACL tables,
+/// `present`, into the backup's tables, `restored`. Returns a summary of the tokens that the
+/// restore keeps, removes and adds.
 ///
-/// Rows that are added to `restored` get indexes above `saved_at`, the index at which the backup
-/// was saved, so that replication treats them as new writes. Otherwise a datacenter that has
-/// already replicated everything up to `saved_at` would take them for rows that it had seen and
-/// that were since deleted.
+/// Added rows get indexes above `saved_at`, the index at which the backup was saved. Otherwise a
+/// datacenter that has replicated everything up to `saved_at` would take them for rows that it had
+/// seen and that were since deleted.
 pub fn keep_needed(
     present: &AclTables,
     (restored, saved_at): (&mut AclTables, Index),
     usage: &TokenUse,
 ) -> TokenChanges {
     let mut changes = TokenChanges::default();
-    let has_manager = has_common_manager(present, restored);
+    let keeps_manager = has_common_manager(present, restored);
     for row in tokens(present) {
-        let is_needed = match token_need(present, row, restored, usage, has_manager) {
+        let is_needed = match token_need(present, row, restored, usage, keeps_manager) {
             TokenNeed::Always => true,
             TokenNeed::IfInUse(fingerprint) => usage.of_agents.contains(&fingerprint),
             TokenNeed::Covered | TokenNeed::Never => false,
@@ -116,10 +117,10 @@ pub fn keep_needed(
 /// takes permissions from them. In a secondary datacenter, replication later brings back those in
 /// `usage.copied`.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
-    let has_manager = has_common_manager(present, restored);
+    let keeps_manager = has_common_manager(present, restored);
     tokens(present)
         .filter_map(
-            |row| match token_need(present, row, restored, usage, has_manager) {
+            |row| match token_need(present, row, restored, usage, keeps_manager) {
                 TokenNeed::IfInUse(fingerprint) => Some(fingerprint),
                 TokenNeed::Always | TokenNeed::Covered | TokenNeed::Never => None,
             },
@@ -128,14 +129,11 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
         .collect_set()
 }
 
-/// A restore replaces the ACL tokens with those in the backup, which could lock out agents and
-/// operators. This says whether one of the cluster's current tokens must therefore be kept, by
-/// adding it to the backup's tokens.
+/// Says whether a restore must keep one of the cluster's current tokens.
 enum TokenNeed {
     Always,
-    /// The restore keeps the token with its current permissions only if an agent reports that it
-    /// uses the token. The value is the hash of the token's secret, by which agents identify the
-    /// token in their reports.
+    /// Keep the token only if an agent reports using it. The value is the `fingerprint` of the
+    /// token's secret, which agents send in their reports.
     IfInUse(u64),
     /// The backup already contains this token, either with all the permissions that it is granted
     /// now or with `acl:write`, which lets it grant itself any permission. So the current token
@@ -146,30 +144,23 @@ enum TokenNeed {
     Never,
 }
 
-/// A restore replaces all ACL tokens with those in the backup. This decides whether the current
-/// token `row` must be kept nevertheless.
+/// Decides whether a restore must keep the current token `row`.
 ///
-/// There is no need to keep it if the backup has the same token with all its current permissions,
-/// or with `acl:write`, which lets it grant itself any permission. Otherwise it is kept if it
-/// requested the restore, or if its permissions show that it serves an agent or replication. Most
-/// other tokens are kept only if an agent reports using them.
-///
-/// Someone must also still be able to manage ACLs. `has_manager` is true if a token that never
-/// expires has `acl:write` both before and after the restore. If `has_manager` is false, each
-/// current token that has `acl:write` and never expires is kept.
+/// `keeps_manager` is true if a token that never expires has `acl:write` both before and after the
+/// restore. If none does, each such current token is kept, so that someone can still manage ACLs.
 fn token_need(
     present: &AclTables,
     row: &AclRow,
     restored: &AclTables,
     usage: &TokenUse,
-    has_manager: bool,
+    keeps_manager: bool,
 ) -> TokenNeed {
     let Some(token) = row.token() else {
         return TokenNeed::Never;
     };
     let secret_hash = fingerprint(token.secret.expose());
     let usable = usable_version(present, row, restored);
-    if usable.is_some_and(|old| covers_permissions(restored, old, present, row)) {
+    if usable.is_some_and(|saved| covers_permissions(restored, saved, present, row)) {
         return TokenNeed::Covered;
     }
 
@@ -179,7 +170,7 @@ fn token_need(
     {
         return TokenNeed::Always;
     }
-    if !has_manager && is_permanent_manager(present, row) {
+    if !keeps_manager && is_permanent_manager(present, row) {
         return TokenNeed::Always;
     }
     if loses_method(present, row, restored, usage) {
@@ -201,17 +192,17 @@ fn usable_version<'a>(
     row: &AclRow,
     restored: &'a AclTables,
 ) -> Option<&'a Arc<AclRow>> {
-    let old = same_token(restored, row)?;
-    if may_write(restored, old, Resource::Acl) {
-        return Some(old);
+    let saved = same_token(restored, row)?;
+    if may_write(restored, saved, Resource::Acl) {
+        return Some(saved);
     }
     if may_write(present, row, Resource::Acl) {
         return None;
     }
-    if !serves_agents(restored, old) && serves_agents(present, row) {
+    if !serves_agents(restored, saved) && serves_agents(present, row) {
         return None;
     }
-    Some(old)
+    Some(saved)
 }
 
 /// True if the auth method that issued the token `row` exists in the running cluster (`present`)
@@ -230,7 +221,9 @@ fn loses_method(present: &AclTables, row: &AclRow, restored: &AclTables, usage: 
 fn has_common_manager(present: &AclTables, restored: &AclTables) -> bool {
     tokens(present)
         .filter(|row| is_permanent_manager(present, row))
-        .any(|row| same_token(restored, row).is_some_and(|old| is_permanent_manager(restored, old)))
+        .any(|row| {
+            same_token(restored, row).is_some_and(|saved| is_permanent_manager(restored, saved))
+        })
 }
 
 /// True for a token that may write ACLs and never expires.
@@ -260,11 +253,8 @@ fn label(row: &AclRow) -> String {
     }
 }
 
-/// True if the token's permissions suggest that it is meant for agents.
-///
-/// A restore keeps the current tokens that agents need, so that it does not lock them out. Running
-/// agents tell the leader which tokens they use. Agents that are down or not yet installed cannot,
-/// so their tokens are recognized by their permissions.
+/// True if the token's permissions suggest that it is meant for agents. This finds the tokens of
+/// agents that are down or not yet installed, and so cannot report which tokens they use.
 ///
 /// This is false for a token with `acl:write`. Otherwise a restore would keep every global
 /// management token, because all of them may write nodes.
@@ -310,56 +300,57 @@ fn rules<'a>(tables: &'a AclTables, token: &'a AclRow) -> impl Iterator<Item = &
         })
 }
 
-/// True if `old`, a token as stored in the backup, has every permission of `row`, the same token in
-/// the running cluster. If not, restoring `old` could break an application that relies on a newer
-/// permission.
+/// True if `saved`, a token as stored in the backup, has every permission of `row`, the same token
+/// in the running cluster. If not, restoring `saved` could break an application that relies on a
+/// newer permission.
 fn covers_permissions(
     restored: &AclTables,
-    old: &AclRow,
+    saved: &AclRow,
     present: &AclTables,
     row: &AclRow,
 ) -> bool {
-    if may_write(restored, old, Resource::Acl) {
+    if may_write(restored, saved, Resource::Acl) {
         return true;
     }
     let has_all_rules = rules(present, row)
         .filter(|rule| rule.access != Access::Deny)
-        .all(|rule| rules(restored, old).any(|old_rule| old_rule == rule));
+        .all(|rule| rules(restored, saved).any(|saved_rule| saved_rule == rule));
     if !has_all_rules {
         return false;
     }
-    // The backup's version of the token (`old`) can replace the current one (`row`) only if no
-    // permission is lost. The rules from policies were compared above. A token also gets
-    // permissions from service identities, node identities and templated policies, so `old` must
-    // have each of those that `row` has. `all_grants` includes the ones that a token has through
-    // its roles.
+    // Service identities, node identities and templated policies also give permissions, so the
+    // backup's token must have each of those too.
     present
         .all_grants(row)
         .filter(|grant| !matches!(grant, Grant::Link { .. }))
-        .all(|grant| restored.all_grants(old).any(|old_grant| old_grant == grant))
+        .all(|grant| {
+            restored
+                .all_grants(saved)
+                .any(|saved_grant| saved_grant == grant)
+        })
 }
 
 /// Makes the cluster's current token `row` survive a restore, by copying it into `restored`, the
 /// ACL tables of the backup. The policies and identities of its roles are attached to the token
 /// directly, since the backup's roles may differ.
 ///
-/// `old` is the backup's version of the same token, if `usable_version` has found one. The operator
-/// may be restoring in order to undo a bad change to the token, so the token gets the permissions
-/// of `old` back, in addition to its current ones.
+/// `saved` is the backup's version of the same token, if `usable_version` has found one. The
+/// operator may be restoring in order to undo a bad change to the token, so the token gets the
+/// permissions of `saved` back, in addition to its current ones.
 ///
 /// That can also bring back a permission that was revoked on purpose. The operator has asked to
 /// roll back only this datacenter, so the permission must not spread to others. The token therefore
-/// gets the modify index of `old`, so that replication does not see a new write.
+/// gets the modify index of `saved`, so that replication does not see a new write.
 fn keep_token(
     present: &AclTables,
     row: &AclRow,
     restored: &mut AclTables,
-    old: Option<&AclRow>,
+    saved: Option<&AclRow>,
     saved_at: Index,
 ) {
     let mut grants = carry_over_grants(present, row, restored, saved_at);
-    if let Some(old) = old {
-        grants.extend(old.grants().iter().cloned());
+    if let Some(saved) = saved {
+        grants.extend(saved.grants().iter().cloned());
     }
     let unique_grants: SortedSet<Grant> = grants.into_iter().collect();
 
@@ -367,23 +358,20 @@ fn keep_token(
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // `kept` is a current token that must survive the restore. The backup may have a token with the
-    // same secret, and two tokens must not share a secret. So `kept` must replace that token,
-    // whatever its permissions are. Tokens are stored by accessor id, so give `kept` the accessor
-    // id of the token to replace.
+    // Two tokens must not share a secret, so the kept token must replace a token in the backup that
+    // has its secret. Tokens are stored by accessor id, so it takes that token's id.
     if let Some(same_secret) = same_token(restored, row) {
         kept.id = same_secret.id.clone();
         kept.create_index = same_secret.create_index;
     }
-    if let Some(old) = old {
-        kept.modify_index = old.modify_index;
+    if let Some(saved) = saved {
+        kept.modify_index = saved.modify_index;
     }
     restored.put(Arc::new(kept));
 }
 
-/// The current token `row` is to survive a restore, and must not lose any permission. This returns
-/// the policy links and identities that the token needs for that. If the backup's tables,
-/// `restored`, lack one of the linked policies, this adds the policy to them.
+/// Returns the policy links and identities with which the current token `row` keeps its permissions
+/// after a restore. Adds any linked policy that the backup's tables, `restored`, lack.
 fn carry_over_grants(
     present: &AclTables,
     row: &AclRow,
@@ -407,10 +395,9 @@ fn carry_over_grants(
                     name: String::new(),
                 });
             }
-            // The token that must survive the restore links to a role. In the backup, that role may
-            // be missing or have other permissions, so drop the link. The token keeps its
-            // permissions, because this loop also visits the role's policies and identities, and
-            // attaches them directly.
+            // Drop a link to a role, because the backup's role may be missing or differ. This loop
+            // also visits the role's policies and identities, and attaches them to the token
+            // directly.
             Grant::Link { .. } => {}
             other => grants.push(other.clone()),
         }
@@ -418,13 +405,9 @@ fn carry_over_grants(
     grants
 }
 
-/// A restore carries some current tokens and policies over into the backup's data. This returns a
-/// copy of one such `row`, with its create and modify indexes raised above `saved_at`, the index at
-/// which the backup was saved.
-///
-/// `row` can have lower indexes if the backup comes from another cluster. A secondary datacenter
-/// that had replicated that cluster's writes up to `saved_at` would then assume that it had already
-/// seen the row, and would not treat it as a new write.
+/// Returns a copy of a token or policy with its indexes raised above `saved_at`, the index at which
+/// the backup was saved, so that replication treats it as a new write. Its own indexes can be lower
+/// if the backup comes from another cluster.
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
     let create_index = after(row.create_index);

@@ -246,9 +246,8 @@ impl CatalogQuery {
             | Catalog::Census => {
                 vec![Topic::Nodes, Topic::Services, Topic::Checks]
             }
-            // `Nothing` stands for a query about data that never exists here, such as the services
-            // of another cluster. Its answer is always empty, so it should wake as seldom as
-            // possible. Changes to the cluster's own settings (`Topic::System`) are rare.
+            // The answer is always empty, so wait on a topic that seldom changes: the cluster's own
+            // settings.
             Catalog::Nothing => vec![Topic::System],
         }
     }
@@ -256,8 +255,7 @@ impl CatalogQuery {
     /// True if the query selects rows by the metadata or the fields of their nodes, so that a
     /// change to a node can change the answer.
     pub(super) fn reads_nodes(&self) -> bool {
-        // When the list of services has a filter expression, that expression can test the fields of
-        // each instance's node. A change to a node can then change the answer.
+        // A filter on the list of services can test the fields of each instance's node.
         let filters_services = matches!(self.what, Catalog::Services) && self.filter.is_some();
         !self.node_meta.is_empty() || filters_services
     }

@@ -27,6 +27,14 @@ use crate::query::ReadIndexes;
 use crate::store::Tables;
 use crate::table::section;
 
+/// Each read has a budget of about 16 million steps of work (`FILTER_STEPS_MAX`), which it spends
+/// on filtering rows and on building its answer. Returning one check of an instance costs this many
+/// steps, so an answer can have at most two million checks.
+///
+/// The limit is needed because every instance repeats the checks of its node, so an answer can be
+/// much larger than the catalog itself.
+pub(crate) const CHECK_STEPS: u64 = 8;
+
 /// Computes the rows that answer a catalog query. The answer's blocking-query index is computed
 /// separately, by `indexes`.
 pub(crate) fn body(
@@ -71,12 +79,14 @@ pub(crate) fn body_of_rows<'a>(
     let found = match &query.what {
         Catalog::Nodes => CatalogBody::Nodes(reader.nodes(nodes)),
         Catalog::Service(read) => {
-            let matching = reader.matching(instances.cloned());
-            CatalogBody::Instances(reader.narrow(read, matching))
+            let matching = reader.keep_meta_and_filter(instances.cloned());
+            CatalogBody::Instances(reader.keep_tags_and_health(read, matching))
         }
         Catalog::ServiceStatus(read) => {
             let rows = instances.filter(|row| reader.has_tags(&row.service, &read.tags));
-            CatalogBody::InstanceStatuses(reader.narrow_statuses(read, rows.map(Instance::status)))
+            CatalogBody::InstanceStatuses(
+                reader.keep_matching_statuses(read, rows.map(Instance::status)),
+            )
         }
         _ => return None,
     };
@@ -89,17 +99,11 @@ pub(crate) fn body_of_rows<'a>(
 /// Returns two indexes for a catalog query, without computing its answer. `answer` is the index to
 /// report to the client. A blocking query returns once `change` is above the index that its client
 /// has sent.
-///
-/// The two are usually equal. But a query for one service's checks normally reports an index that
-/// rises with every check in the catalog, as in Consul. Its `change` ignores other services, so
-/// that it does not wake needlessly.
 pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndexes {
     let answer = answer_index(tables, query);
     let change = match &query.what {
-        // As in Consul, a query for one service's checks normally reports an index (`answer`) that
-        // rises when any check in the catalog changes. A blocking query should wake only for
-        // changes to this service. So the index that decides when it wakes (`change`) must not
-        // exceed the service's own index.
+        // As in Consul, the reported index normally rises when any check in the catalog changes. A
+        // blocking query should still wake only for changes to this service.
         //
         // Source: Consul's behaviour, as recorded in transcripts/agent/alias, random/catalog1.
         Catalog::ServiceChecks(service) => answer.min(tables.indexes.of_service(service)),
@@ -148,9 +152,8 @@ fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
         Catalog::Service(read) | Catalog::ServiceStatus(read) => indexes.of_service(&read.service),
         Catalog::VirtualAddress(service) => indexes.of_connect(service),
         Catalog::Address(_) => indexes.all.nodes.max(indexes.all.services),
-        // This query selects checks by their nodes, for example by node metadata, so a change to a
-        // node can change the answer. The index of the checks table (`all.checks`) does not
-        // increase on such a change. The service's own index does, so report that one.
+        // A change to a node can change which checks this query selects. It raises the service's
+        // own index, but not that of the checks table.
         Catalog::ServiceChecks(service) if query.reads_nodes() => {
             indexes.of_service_checks(service)
         }
@@ -171,27 +174,19 @@ fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
     }
 }
 
-/// Each read has a budget of about 16 million steps of work (`FILTER_STEPS_MAX`), which it spends
-/// on filtering rows and on building its answer. Returning one check of an instance costs this many
-/// steps, so an answer can have at most two million checks.
-///
-/// The limit is needed because every instance repeats the checks of its node, so an answer can be
-/// much larger than the catalog itself.
-pub(crate) const CHECK_STEPS: u64 = 8;
-
 /// The context of one catalog read: the tables, the caller's permissions, and how much more work
 /// the read may do.
 ///
 /// A read of service instances with their checks filters them in three methods:
 ///
 /// 1. `instances` drops those that the caller may not read.
-/// 2. `matching` subtracts the cost of each instance's checks from `budget`, and applies the
-///    query's node metadata and filter expression.
-/// 3. `narrow` applies the requested tags and health.
+/// 2. `keep_meta_and_filter` subtracts the cost of each instance's checks from `budget`, and
+///    applies the query's node metadata and filter expression.
+/// 3. `keep_tags_and_health` applies the requested tags and health.
 ///
 /// A read that returns only each instance's overall status uses two other methods. `statuses`
-/// applies the permissions and tags. `narrow_statuses` applies the health, node metadata and filter
-/// expression.
+/// applies the permissions and tags. `keep_matching_statuses` applies the health, node metadata and
+/// filter expression.
 struct Reader<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
@@ -245,7 +240,7 @@ impl Reader<'_> {
             return Vec::new();
         }
         let gateways = self.instances(self.with_gateways(Vec::new()));
-        self.narrow(read, gateways)
+        self.keep_tags_and_health(read, gateways)
     }
 
     fn virtual_address(&self, service: &ServiceName) -> Option<IpAddr> {
@@ -314,7 +309,7 @@ impl Reader<'_> {
             .filter(|row| self.passes_filter(row))
             .cloned()
             .collect();
-        self.sort(&mut rows, |row| &row.node);
+        self.sort_by_distance(&mut rows, |row| &row.node);
         rows
     }
 
@@ -364,7 +359,7 @@ impl Reader<'_> {
         } else {
             self.instances(self.tables.instances(&read.service))
         };
-        self.narrow(read, found)
+        self.keep_tags_and_health(read, found)
     }
 
     /// Like `service`, but gives each instance one overall status instead of its list of checks.
@@ -380,14 +375,14 @@ impl Reader<'_> {
     }
 
     /// Keeps the instances that have the requested tags and health, and sorts them.
-    fn narrow(&self, read: &ServiceRead, mut found: Vec<Instance>) -> Vec<Instance> {
+    fn keep_tags_and_health(&self, read: &ServiceRead, mut found: Vec<Instance>) -> Vec<Instance> {
         found.retain(|instance| {
             if !self.has_tags(&instance.service, &read.tags) {
                 return false;
             }
             !read.passing || !instance.is_failing()
         });
-        self.sort(&mut found, |instance| &instance.node.node);
+        self.sort_by_distance(&mut found, |instance| &instance.node.node);
         found
     }
 
@@ -395,12 +390,12 @@ impl Reader<'_> {
     /// that match the query.
     fn instances<'a>(&'a self, rows: impl Iterator<Item = &'a Arc<ServiceRow>>) -> Vec<Instance> {
         let rows = rows.filter(|row| self.permissions.shows_instance(row));
-        self.matching(self.tables.with_checks(rows))
+        self.keep_meta_and_filter(self.tables.with_checks(rows))
     }
 
     /// Keeps the instances that match the query's node metadata and filter. Stops early if the read
     /// exceeds its limit on work.
-    fn matching(&self, found: impl Iterator<Item = Instance>) -> Vec<Instance> {
+    fn keep_meta_and_filter(&self, found: impl Iterator<Item = Instance>) -> Vec<Instance> {
         let found = found.take_while(|instance| {
             let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
             self.budget.spend(checks.saturating_mul(CHECK_STEPS))
@@ -420,12 +415,12 @@ impl Reader<'_> {
     ) -> Vec<InstanceStatus> {
         let rows = rows
             .filter(|row| self.permissions.shows_instance(row) && self.has_tags(row, &read.tags));
-        self.narrow_statuses(read, self.tables.with_status(rows))
+        self.keep_matching_statuses(read, self.tables.with_status(rows))
     }
 
     /// Keeps the instances that match the requested health, node metadata and filter, and sorts
     /// them.
-    fn narrow_statuses(
+    fn keep_matching_statuses(
         &self,
         read: &ServiceRead,
         found: impl Iterator<Item = InstanceStatus>,
@@ -436,7 +431,7 @@ impl Reader<'_> {
         let mut found: Vec<InstanceStatus> = found
             .filter(|instance| self.passes_filter(instance))
             .collect();
-        self.sort(&mut found, |instance| &instance.node.node);
+        self.sort_by_distance(&mut found, |instance| &instance.node.node);
         found
     }
 
@@ -470,7 +465,7 @@ impl Reader<'_> {
     fn checks<'a>(&self, rows: impl Iterator<Item = &'a Arc<CheckRow>>) -> Vec<Arc<CheckRow>> {
         let rows = rows.filter(|row| self.permissions.shows_check(row) && self.passes_filter(row));
         let mut rows: Vec<_> = rows.cloned().collect();
-        self.sort(&mut rows, |row| &row.node);
+        self.sort_by_distance(&mut rows, |row| &row.node);
         rows
     }
 
@@ -492,13 +487,13 @@ impl Reader<'_> {
         self.checks(rows)
     }
 
-    /// If the filter can match only the checks of certain nodes, returns their lowercase names.
+    /// If the filter can match only the checks of certain nodes, returns their lowercase names, so
+    /// that the query need not read all checks.
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
         let filter = self.query.filter.as_ref()?;
-        // The names that this function returns let a query read only those nodes' checks, instead
-        // of all checks. But the answer tells the client whether ACLs have hidden any check that
-        // the query read. By naming one node in its filter, a client could thus find out whether a
-        // hidden node exists. So return no names unless the client may read the whole catalog.
+        // The answer tells the client whether ACLs have hidden any check that the query read. If
+        // only the named nodes were read, a client could thus find out whether a hidden node
+        // exists.
         if !self.permissions.shows_whole_catalog() {
             return None;
         }
@@ -579,7 +574,7 @@ impl Reader<'_> {
     }
 
     /// Sorts rows by round-trip time from the node `near`, if the query names one.
-    fn sort<T>(&self, rows: &mut [T], node_of: fn(&T) -> &NodeName) {
+    fn sort_by_distance<T>(&self, rows: &mut [T], node_of: fn(&T) -> &NodeName) {
         if let Some(from) = &self.query.near {
             sort_near(self.coordinates, from, rows, node_of);
         }

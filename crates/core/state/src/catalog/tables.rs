@@ -158,8 +158,6 @@ impl CatalogTables {
         }
         let Some(sibling) = sibling else { return };
         row.service.share(&sibling.service);
-        // `other` holds, as JSON text, the fields of the registration that Tribune only stores and
-        // returns. If both instances have the same text, let them use one allocation.
         share(&mut row.other.0, &sibling.other.0);
         row.proxy_destination.share(&sibling.proxy_destination);
         share_some(&mut row.tags, sibling.tags.as_ref());
@@ -235,8 +233,7 @@ impl CatalogTables {
 
     /// The checks on a node that do not pass, sorted by id.
     pub(super) fn failing_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> {
-        // `self.failing` is a set of `(node, check id)` pairs. `seconds_of` returns the second
-        // element, the check id, of each pair for this node.
+        // `seconds_of` returns the check id of each `(node, check id)` pair for this node.
         seconds_of(&self.failing, node.folded()).filter_map(|id| self.check(node, id))
     }
 
@@ -317,6 +314,7 @@ impl CatalogTables {
     /// proxies. If `wanted.has_callers` is true, the result also has the proxies and Connect-native
     /// instances of the services that call them. It is sorted by service, node and id.
     pub(super) fn neighbourhood(&self, wanted: &Neighbourhood) -> Vec<&Arc<ServiceRow>> {
+        // The services whose mesh endpoints belong in the result.
         let mut mesh_services: Vec<_> = wanted.services.iter().collect();
         if wanted.has_callers {
             for name in &wanted.services {

@@ -84,25 +84,10 @@ fn decode_batch<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<CatalogCommand
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcome {
     match command {
-        CatalogCommand::Register(register) => {
-            // If a registration is invalid, `apply_register` usually notices that before it has
-            // changed any row. The one exception is a check without an id, which it notices only
-            // after it has written other rows. So prepare for a rollback only if there is such a
-            // check.
-            let lacks_check_id = register
-                .checks
-                .iter()
-                .any(|check| check_id_of(check).is_empty());
-            let result = if lacks_check_id {
-                writer.all_or_nothing(|writer| apply_register(writer, register))
-            } else {
-                apply_register(writer, register)
-            };
-            match result {
-                Ok(()) => SUCCESS,
-                Err(refusal) => Outcome::Refused(refusal),
-            }
-        }
+        CatalogCommand::Register(register) => match register_atomically(writer, register) {
+            Ok(()) => SUCCESS,
+            Err(refusal) => Outcome::Refused(refusal),
+        },
         CatalogCommand::Deregister(deregister) => {
             apply_deregister(writer, deregister);
             SUCCESS
@@ -117,6 +102,21 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcom
             }
             first_refusal.unwrap_or(SUCCESS)
         }
+    }
+}
+
+/// Applies a registration so that it changes no row if it is refused.
+fn register_atomically(writer: &mut Writer<'_>, register: &Register) -> Result<(), Refusal> {
+    // A check without an id is the one fault that is noticed only after other rows have been
+    // written, so only such a registration needs a rollback.
+    let lacks_check_id = register
+        .checks
+        .iter()
+        .any(|check| check_id_of(check).is_empty());
+    if lacks_check_id {
+        writer.all_or_nothing(|writer| apply_register(writer, register))
+    } else {
+        apply_register(writer, register)
     }
 }
 
@@ -316,9 +316,9 @@ pub(crate) fn put_check(
             return Ok(());
         }
         row.modify_index = writer.index;
-        // The check has moved to a different service instance, so remove it from the old instance
-        // first. `load_check` below would leave it listed under the old instance too. Removing it
-        // also wakes the blocking queries for the old instance.
+        // A check that moves to another instance must be removed first, or it would stay listed
+        // under the old instance too. Removing it also wakes the blocking queries for the old
+        // instance.
         if old.service_id != row.service_id {
             remove_check(writer, node, &old.id);
         }
@@ -373,9 +373,8 @@ fn touch_check(
     writer.tables.catalog.indexes.all.checks = writer.index;
     writer.events.push(check_event(row, instance, change));
     match instance {
-        // The check belongs to a service instance, so wake the queries for that service. Queries
-        // for the list of services or for a node's services show no checks, so their indexes stay
-        // as they are.
+        // Wake the queries for the check's service. The list of services and a node's services show
+        // no checks, so their indexes stay as they are.
         Some(instance) => touch_checked(writer, instance),
         None => touch_instances_on(writer, &row.node),
     }

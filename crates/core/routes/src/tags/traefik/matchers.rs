@@ -1,7 +1,11 @@
 //! Translates the matchers in a Traefik rule, such as `Host` and `PathPrefix`, into conditions.
 //! Unless the router sets `ruleSyntax`, the form of each matcher decides whether it is read as in
 //! Traefik 2 or as in Traefik 3. The signs of Traefik 2 are a variable such as `{name}`, and
-//! `name=value` in `Query`.
+//! `name=value` in `Query`. A text with such variables is called a template.
+//!
+//! An invalid matcher makes the whole rule fail. A matcher that Tribune cannot evaluate usually
+//! keeps the route and makes it answer 503, so that its requests do not reach a less protected
+//! route.
 //!
 //! Source: Traefik 2.11, "Routers"; Traefik 3.7, "Rules & Priority".
 
@@ -28,6 +32,11 @@ enum PathExtent {
 /// The condition that no request meets.
 const NEVER: Condition = Condition::Any(Vec::new());
 
+/// What a variable such as `{name}` matches in a host name: one label.
+const HOST_LABEL_REGEX: &str = "[^.]+";
+/// What a variable such as `{name}` matches in a path: one segment.
+const PATH_SEGMENT_REGEX: &str = "[^/]+";
+
 /// Turns one rule into a condition.
 pub(super) struct Translator<'a> {
     pub reader: &'a Reader<'a>,
@@ -50,7 +59,7 @@ enum Failure {
     /// the rule that contains it.
     Invalid(Problem),
     /// The matcher may be valid in Traefik, but Tribune cannot evaluate it.
-    Untestable(Problem),
+    Unevaluable(Problem),
 }
 
 impl Translator<'_> {
@@ -86,12 +95,11 @@ impl Translator<'_> {
             Rule::Call(call) => match self.matcher_condition(call) {
                 Ok(condition) => Ok(condition),
                 Err(Failure::Invalid(problem)) => Err(problem),
-                Err(Failure::Untestable(problem)) => {
+                Err(Failure::Unevaluable(problem)) => {
                     self.untested.get_or_insert(problem);
-                    // Tribune cannot evaluate this matcher, so the route will answer 503. It has to
-                    // catch every request that the rule may be meant for, or those requests could
-                    // reach a less protected route. So treat the matcher as always true. Inside a
-                    // `!`, treat it as always false, so that the negation is true.
+                    // Tribune cannot evaluate this matcher, so assume the result that lets the rule
+                    // match: true, or false inside a `!`. The route's 503 then covers every request
+                    // that the rule may be meant for.
                     Ok(if is_negated { NEVER } else { Condition::ALWAYS })
                 }
             },
@@ -124,7 +132,7 @@ impl Translator<'_> {
                 any_of(values, |text| self.host_pattern(text))
             }
             (Protocol::Tcp, "alpn", _) => {
-                Err(Failure::Untestable(Problem::Unsupported(matcher.clone())))
+                Err(Failure::Unevaluable(Problem::Unsupported(matcher.clone())))
             }
             (Protocol::Http, "path", _) => {
                 any_of(values, |path| self.path(matcher, path, PathExtent::Whole))
@@ -196,7 +204,7 @@ impl Translator<'_> {
 
     fn host_pattern(&self, text: &str) -> Result<Condition, Failure> {
         let regex = if self.is_template(text) || self.syntax == Some(Syntax::V2) {
-            format!("(?i)^{}$", self.template_regex(text, "[^.]+")?)
+            format!("(?i)^{}$", self.template_regex(text, HOST_LABEL_REGEX)?)
         } else {
             text.to_owned()
         };
@@ -204,15 +212,16 @@ impl Translator<'_> {
     }
 
     fn path(&self, matcher: &str, path: &str, extent: PathExtent) -> Result<Condition, Failure> {
-        let is_exact = extent == PathExtent::Whole;
+        let is_whole = extent == PathExtent::Whole;
         if !path.starts_with('/') {
             return Err(self.needs_error(matcher, "a path that starts with a slash"));
         }
         if self.is_template(path) {
-            let end = if is_exact { "$" } else { "" };
-            return self.path_pattern(&format!("^{}{end}", self.template_regex(path, "[^/]+")?));
+            let end = if is_whole { "$" } else { "" };
+            let regex = self.template_regex(path, PATH_SEGMENT_REGEX)?;
+            return self.path_pattern(&format!("^{regex}{end}"));
         }
-        Ok(if is_exact {
+        Ok(if is_whole {
             Condition::path_exact(path)
         } else {
             Condition::path_prefix(path)
@@ -224,11 +233,13 @@ impl Translator<'_> {
         // with a space or a non-ASCII character would therefore behave differently.
         if !regex.bytes().all(|byte| byte.is_ascii_graphic()) {
             let reason = "in a pattern for paths, write a space as %20, and escape non-ASCII too";
-            return Err(Failure::Untestable(invalid(&self.option, reason)));
+            return Err(Failure::Unevaluable(invalid(&self.option, reason)));
         }
         Ok(Condition::Path(PathMatch::Regex(self.pattern(regex)?)))
     }
 
+    /// Translates the matcher `Query`. It takes `name=value` pairs in Traefik 2, and a name and a
+    /// value as separate arguments in Traefik 3.
     fn query(&self, matcher: &str, values: &[String]) -> Result<Condition, Failure> {
         let has_pairs = values.first().is_some_and(|first| first.contains('='));
         let is_version2 = match self.syntax {
@@ -302,15 +313,12 @@ impl Translator<'_> {
 
     /// Compiles a regular expression from a Traefik rule.
     ///
-    /// An expression that fails here may still be valid in Traefik, whose syntax differs slightly
-    /// from Tribune's. Tribune also limits the number and size of expressions. So the error is
-    /// `Untestable`, which means that Tribune cannot evaluate the matcher. Unlike `Invalid`, that
-    /// usually keeps the route and makes it answer 503, so that its requests do not reach a less
-    /// protected route.
+    /// A failure is `Unevaluable` rather than `Invalid`, because Traefik may accept the expression:
+    /// its syntax differs slightly, and Tribune limits the number and size of expressions.
     fn pattern(&self, regex: &str) -> Result<Pattern, Failure> {
         self.reader
             .pattern(&self.option, regex)
-            .map_err(Failure::Untestable)
+            .map_err(Failure::Unevaluable)
     }
 
     /// Builds the error that says "`matcher` needs `what`".
@@ -328,8 +336,8 @@ fn starts_variable(text: &str, position: usize) -> bool {
     if is_escape {
         return false;
     }
-    let first = after.chars().nth(1);
-    first.is_some_and(|first| first.is_alphabetic() || "_:".contains(first))
+    let after_brace = after.chars().nth(1);
+    after_brace.is_some_and(|first| first.is_alphabetic() || "_:".contains(first))
 }
 
 /// Splits the text after an opening brace at the matching closing brace, skipping nested pairs.

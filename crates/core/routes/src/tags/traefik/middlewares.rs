@@ -2,8 +2,9 @@
 //! others in the modules `headers` and `protection`.
 //!
 //! A middleware is a named action on requests, which service tags define in the form
-//! `traefik.http.middlewares.NAME.KIND.OPTION=VALUE`. `Options` is the set of tags below one key.
-//! Reading an option removes it from the set, and `finish` fails if any is left.
+//! `traefik.http.middlewares.NAME.KIND.OPTION=VALUE`. `KIND`, such as `basicauth`, says what the
+//! middleware does. `Options` is the set of tags below one key. Reading an option removes it from
+//! the set, and `finish` fails if any is left.
 //!
 //! Source: Traefik 3.7, "HTTP Middlewares" and "TCP Middlewares".
 
@@ -26,9 +27,7 @@ pub(super) fn read(
 ) -> Middleware {
     let prefix = tag_prefix(&options);
     let mut kinds = options.into_named().into_iter();
-    // In a tag's key, the word after the middleware's name says what the middleware does, as
-    // `basicauth` does in `middlewares.NAME.basicauth.users`. This word is the middleware's kind,
-    // and it must be the same in all tags of one middleware.
+    // All tags of one middleware must name the same kind, such as `basicauth`.
     let (Some((kind, options)), None) = (kinds.next(), kinds.next()) else {
         let problem = invalid(&prefix, "give each kind of middleware a name of its own");
         return Middleware {
@@ -38,14 +37,10 @@ pub(super) fn read(
     };
     let kind = kind.to_ascii_lowercase();
     let outcome = read_parts(reader, protocol, name, &kind, options);
-    // Several services can define a middleware with the same name. To keep a typo in one definition
-    // from breaking routes, the routing table uses a valid definition in place of the invalid one.
-    // It does so only if both have the same `kind`, such as `basicauth`, so that a login is never
-    // replaced by something that lets everybody in.
-    //
-    // The kind does not tell what a middleware is meant to do if it is a `chain` of other
-    // middlewares, or if it has an option that Tribune does not support. In those two cases, set
-    // `kind` to `None`, so that the middleware is never replaced.
+    // If several services define this middleware, the routing table replaces an invalid definition
+    // with a valid one of the same `kind`, so that one typo does not break routes. A `chain` or an
+    // unsupported option may do more than the kind says, such as require a login. Such a middleware
+    // gets no `kind`, so that it is never replaced.
     let may_exceed_its_kind = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
     Middleware {
         parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),
@@ -122,6 +117,7 @@ fn read_parts(
         (_, "digestauth" | "encodedcharacters" | "passtlsclientcert" | "plugin") => {
             return Err(Problem::Unsupported(tag_prefix(&options)));
         }
+        // The remaining kinds rewrite the path. `rewrite` also reports an unknown kind.
         _ => vec![Step::Rewrite(rewrite(reader, name, kind, &mut options)?)],
     };
     options.finish()?;
@@ -181,6 +177,7 @@ fn rewrite(
     })
 }
 
+/// Reads the middleware `redirectRegex` or `redirectScheme`, as `kind` says.
 fn redirect(
     reader: &Reader<'_>,
     kind: &str,

@@ -75,35 +75,25 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
     let is_tcp_or_udp_only = http.is_empty() && has_tcp_or_udp;
     // Tags for Traefik 1 define frontends instead of routers, and are not supported. They may
-    // include access restrictions, which serving the instance would bypass. So do not give the
-    // instance a default router. If its frontend rule names hosts or paths, add a route that
-    // answers 503 for them.
+    // restrict access, so the instance gets no implicit router. The hosts or paths in its frontend
+    // rule answer 503 instead.
     let has_frontend = options.has("frontend") || options.has("frontends");
     let is_version1 = http.routers.is_empty() && has_frontend;
     if is_version1 {
+        // `closed_route` reports all of Traefik 1's tags as a single problem, so they are not
+        // reported again as unknown tags.
         if let Some(route) = version1::closed_route(reader, &instance.default_name, &mut options) {
             declared.routes.push(route);
         }
-    } else if !is_tcp_or_udp_only && http.routers.is_empty() {
-        // The tags define no HTTP router, so the instance gets an implicit one without options.
-        let name = &instance.default_name;
-        let mut no_tags = Options::of_tags(reader, &[]);
-        // Build an empty set of options for the implicit router. `take_below` is called on the
-        // empty `no_tags` only to label the set with the prefix `http.routers.NAME`, which warnings
-        // about this router will quote.
-        let router = no_tags.take_below(&format!("http.routers.{name}"));
-        http.routers.insert(name.clone(), router);
-    }
-
-    // Report the tags that were not recognized, unless they are written for Traefik 1. In that case
-    // none of them would be recognized, and `version1::closed_route` has already reported them all
-    // as a single problem.
-    if !is_version1 {
+    } else {
+        if !is_tcp_or_udp_only && http.routers.is_empty() {
+            http.add_implicit_router(reader, &instance.default_name);
+        }
         handle_unknown_tags(reader, &mut options, &mut http, &mut tcp);
     }
 
-    // Do this even if the tags define no HTTP router. They may still define Traefik middlewares and
-    // services, which the routers of other instances can refer to.
+    // Even without an HTTP router, the tags may define Traefik middlewares and services, which the
+    // routers of other instances can refer to.
     if !is_tcp_or_udp_only {
         http.declare(reader, &instance, declared);
     }
@@ -112,21 +102,17 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     }
 }
 
-/// Reports the tags that Tribune does not know, which are those left in `options` after all known
-/// tags have been read. Most only cause a warning.
-///
-/// A misspelled tag that ends in `middlewares` may have been meant to add authentication. So the
-/// router that it names answers 503 instead of running unprotected. If the tag names no existing
-/// router, all routers of the instance do so.
+/// Reports the tags that are left in `options` after all known tags have been read. Most only cause
+/// a warning.
 fn handle_unknown_tags(
     reader: &Reader<'_>,
     options: &mut Options<'_>,
     http: &mut Section<'_>,
     tcp: &mut Section<'_>,
 ) {
-    // A tag whose key ends in `middlewares`, in a misspelled section such as `traefik.https`, may
-    // have been meant to add authentication to a router. Record it in `strays`, so that every
-    // router that it may refer to answers 503 instead of running unprotected.
+    // A `middlewares` tag in a misspelled section, such as `traefik.https`, may have been meant to
+    // add authentication. Record it in `strays`, so that the routers that it may refer to answer
+    // 503.
     let strays = options.take_unknown("middlewares");
     if !tcp.is_empty() {
         tcp.strays.extend(strays.iter().cloned());
@@ -195,10 +181,8 @@ impl<'a> Section<'a> {
         let middlewares = options.take_below("middlewares").into_named();
         let services = options.take_below("services").into_named();
         let mut strays = Vec::new();
-        // The sections `routers`, `middlewares` and `services` were removed from `options` above.
-        // Any key that is left has the form `SECTION.NAME.OPTION` with an unknown, probably
-        // misspelled, section. The outer loop groups these keys by `SECTION`, and the inner loop by
-        // `NAME`.
+        // Any key that is left has the form `SECTION.NAME.OPTION`, with an unknown and probably
+        // misspelled section.
         for (_, misspelled_section) in options.into_named() {
             for (name, stray) in misspelled_section.into_named() {
                 if let Some(problem) = stray.problems().next() {
@@ -222,6 +206,14 @@ impl<'a> Section<'a> {
             && self.strays.is_empty()
     }
 
+    /// Adds an HTTP router without options, for an instance whose tags define no HTTP router.
+    fn add_implicit_router(&mut self, reader: &Reader<'_>, name: &str) {
+        let mut no_tags = Options::of_tags(reader, &[]);
+        // `take_below` only labels the empty set of options with the key that warnings will quote.
+        let router = no_tags.take_below(&format!("http.routers.{name}"));
+        self.routers.insert(name.to_owned(), router);
+    }
+
     /// Adds the middlewares, services and routers of this section to `declared`.
     fn declare(self, reader: &Reader<'_>, instance: &Instance, declared: &mut Declarations) {
         let Section {
@@ -238,25 +230,7 @@ impl<'a> Section<'a> {
                 .insert(protocol.qualified(&name), middleware);
         }
 
-        let mut instance_services = Vec::new();
-        if services.is_empty() {
-            // The tags define no Traefik service, so the instance gets an implicit one.
-            let name = protocol.qualified(&instance.default_name);
-            let backend = instance.backend(reader.service, &name);
-            declared
-                .services
-                .insert(name.clone(), Action::Forward(Forward::to(backend)));
-            instance_services.push(name);
-        }
-        for (name, options) in services {
-            let qualified = protocol.qualified(&name);
-            let backend = instance.backend(reader.service, &qualified);
-            let action = services::read(reader, protocol, &name, options, backend);
-            declared
-                .services
-                .insert(qualified.clone(), action.unwrap_or_else(Action::Closed));
-            instance_services.push(qualified);
-        }
+        let instance_services = declare_services(reader, protocol, instance, services, declared);
 
         let router_names: Vec<_> = routers.keys().cloned().collect();
         let mut parsed_routers = Vec::new();
@@ -280,16 +254,45 @@ impl<'a> Section<'a> {
             .routes
             .extend(routers::routes(reader, parsed_routers));
 
-        // `strays` are tags with a misspelled section, such as `traefik.http.ruoters...` for
-        // `traefik.http.routers...`. Normally a misspelled tag is reported as an error of each
-        // router that it may have been meant for. If the tags declare no router, warn about the
-        // misspelled tags here, or they would go unnoticed.
+        // A tag in a misspelled section is normally reported as an error of the routers that it may
+        // refer to. Without a router it would go unnoticed, so warn about it here.
         if router_names.is_empty() {
             for (name, problem) in strays {
                 reader.warn(&name, problem, Effect::Dropped);
             }
         }
     }
+}
+
+/// Adds the Traefik services of one instance and protocol to `declared`, and returns their
+/// qualified names.
+fn declare_services(
+    reader: &Reader<'_>,
+    protocol: Protocol,
+    instance: &Instance,
+    services: SortedMap<String, Options<'_>>,
+    declared: &mut Declarations,
+) -> Vec<String> {
+    let mut names = Vec::new();
+    if services.is_empty() {
+        // The tags define no Traefik service, so the instance gets an implicit one.
+        let name = protocol.qualified(&instance.default_name);
+        let backend = instance.backend(reader.service, &name);
+        declared
+            .services
+            .insert(name.clone(), Action::Forward(Forward::to(backend)));
+        names.push(name);
+    }
+    for (name, options) in services {
+        let qualified = protocol.qualified(&name);
+        let backend = instance.backend(reader.service, &qualified);
+        let action = services::read(reader, protocol, &name, options, backend);
+        declared
+            .services
+            .insert(qualified.clone(), action.unwrap_or_else(Action::Closed));
+        names.push(qualified);
+    }
+    names
 }
 
 /// Decides whether a misspelled `middlewares` tag may have been meant to protect `router`, which

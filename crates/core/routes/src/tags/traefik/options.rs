@@ -1,5 +1,10 @@
 //! A set of Traefik tags that share a key prefix, such as all tags of one router. Keys are compared
 //! without regard to case.
+//!
+//! `of_tags` collects the tags of an instance. `take_below` and `into_named` split them into
+//! smaller sets, and methods such as `text`, `flag` and `list` read one option each. At the end,
+//! `finish` or `problems` reports the options that were not read.
+//!
 //! Invariant: reading an option removes it, so whatever remains can be reported.
 
 use std::num::NonZeroU16;
@@ -204,9 +209,8 @@ impl<'a> Options<'a> {
     pub fn invalid(&self, key: &str, reason: &str) -> Problem {
         let option = self.name(key);
         match self.entries.iter().find(|entry| resembles(entry.key, key)) {
-            // `typo` is a tag whose name resembles that of the option `key`. Suggest it as a typo
-            // only if no tag has exactly the option's name. Otherwise `typo` could be the correctly
-            // spelled tag itself.
+            // If the option itself is present, the similar tag may be the correctly spelled one, so
+            // do not call it a typo.
             Some(typo) if !self.has(key) => reader::invalid(
                 &option,
                 format!("{reason}; is {:?} a typo?", self.name(typo.key)),
@@ -230,6 +234,7 @@ impl<'a> Options<'a> {
         }
     }
 
+    /// Reads a boolean option, which is false if there is no tag for it.
     pub fn flag(&mut self, key: &str) -> Result<bool, Problem> {
         Ok(self.optional_flag(key)?.unwrap_or(false))
     }

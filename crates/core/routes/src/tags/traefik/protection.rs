@@ -20,6 +20,21 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid};
 
+/// The prefixes of the `htpasswd` hash formats that Tribune can verify.
+const HASH_PREFIXES: [&str; 6] = ["$1$", "$apr1$", "$2a$", "$2b$", "$2y$", "{SHA}"];
+/// The options of `forwardAuth` that are ignored with a warning.
+const UNSUPPORTED_FOR_AUTH: [&str; 6] = [
+    "addauthcookiestoresponse",
+    "authsigninurl",
+    "headerfield",
+    "maxbodysize",
+    "maxresponsebodysize",
+    "preservelocationheader",
+];
+
+/// The key of the tag that a set of options is named after, as opposed to the tags below it.
+const OWN_KEY: &str = "";
+
 /// Reads the middleware `ipAllowList`, which admits only clients from the listed networks.
 pub(super) fn allow_list(
     reader: &Reader<'_>,
@@ -39,6 +54,7 @@ pub(super) fn allow_list(
     }
 }
 
+/// Reads the middleware `basicAuth`, which needs a list of users, a file of users, or both.
 pub(super) fn basic_auth(
     reader: &Reader<'_>,
     name: &str,
@@ -216,10 +232,9 @@ fn limit_key(options: &mut Options<'_>, default: LimitKey) -> Result<LimitKey, P
 /// Refuses an `ipStrategy` that takes the client's address from `X-Forwarded-For`. Any client can
 /// forge that header, so a tag must not be able to make the balancer trust it.
 fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
-    // A tag may be a bare `ipstrategy=true`, which sets none of the strategy's options. Keys in
-    // `strategy` are relative to `ipstrategy`, so that tag has the key `""`. Read the tag here, so
-    // that it is not reported as unknown.
-    strategy.flag("")?;
+    // A bare `ipstrategy=true` sets none of the strategy's options. Read that tag, so that it is
+    // not reported as unknown.
+    strategy.flag(OWN_KEY)?;
     let depth = strategy.number::<i64>("depth")?;
     if depth.is_some_and(|depth| depth > 0) {
         let reason = "remove it, and name the proxies in the balancer's trusted_proxies";
@@ -228,15 +243,3 @@ fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
     strategy.refuse(&["excludedips", "ipv6subnet"])?;
     strategy.finish()
 }
-
-/// The prefixes of the `htpasswd` hash formats that Tribune can verify.
-const HASH_PREFIXES: [&str; 6] = ["$1$", "$apr1$", "$2a$", "$2b$", "$2y$", "{SHA}"];
-/// The options of `forwardAuth` that are ignored with a warning.
-const UNSUPPORTED_FOR_AUTH: [&str; 6] = [
-    "addauthcookiestoresponse",
-    "authsigninurl",
-    "headerfield",
-    "maxbodysize",
-    "maxresponsebodysize",
-    "preservelocationheader",
-];

@@ -1,11 +1,11 @@
-//! Reads Traefik's routers for HTTP and TCP. Each router becomes one route.
+//! Reads Traefik's routers for HTTP and TCP. `read` reads one router, first what it matches and
+//! then where it leads. `routes` then turns all routers of an instance into routes.
 //!
 //! A router with an invalid option usually still becomes a route, but a *closed* one, which answers
-//! 503. That keeps its requests from falling through to another route.
-//!
-//! A route's `parts` are what a request passes on its way to the route's target. A problem found
-//! while reading what the router matches becomes a `Part::Closed`. A later one replaces the target
-//! with `Action::Closed`. Both close the route, and the first problem is the one reported.
+//! 503. That keeps its requests from falling through to a less protected route. A problem in what
+//! the router matches adds a `Part::Closed` to the route's `parts`, which requests pass on their
+//! way to the target. A later problem replaces the target with `Action::Closed`. The first problem
+//! is the one reported.
 
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
@@ -23,10 +23,9 @@ use crate::tags::reader::{Reader, invalid, shortened};
 /// A Traefik router that has been read, with the route that it declares.
 pub(super) struct Router {
     pub route: DeclaredRoute,
-    /// Set if Tribune cannot tell at all which requests the router is meant for. That happens when
-    /// the router's rule has a matcher that Tribune cannot evaluate, and no other matcher narrows
-    /// the requests down. The function `routes` then assumes that it is meant for the same requests
-    /// as the instance's other routers.
+    /// Set if the router has middlewares, but Tribune cannot evaluate any matcher that narrows its
+    /// requests down. The middlewares may restrict access, so the router is not dropped. It answers
+    /// 503, so that requests cannot bypass them through the instance's other routers.
     unevaluable_rule: Option<Problem>,
 }
 
@@ -34,12 +33,7 @@ pub(super) struct Router {
 /// protocol.
 ///
 /// Warns and returns `None` if it is unclear which requests the router is for, for example because
-/// its rule is invalid.
-///
-/// There is one exception: a router with middlewares whose rule is valid, but uses only matchers
-/// that Tribune does not support. Its middlewares may restrict access, and if the router were
-/// dropped, requests could bypass them through the instance's other routers. So it is returned, and
-/// answers 503.
+/// its rule is invalid. For the one exception, see `Router::unevaluable_rule`.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
@@ -63,38 +57,29 @@ pub(super) fn read(
 
 /// Converts the Traefik routers of one service instance to routes.
 ///
-/// A router may be meant to restrict access, but have a rule that Tribune cannot evaluate. If it
-/// were dropped, its requests could reach the instance unchecked through another router. Tribune
-/// cannot tell which requests those are. So the router's route matches all requests that the
-/// instance's other routers match, and answers 503 wherever it outranks them.
-///
-/// If there are several such routers for one transport (such as HTTPS or TCP), they would all match
-/// the same requests. So only the one with the highest priority is kept, and the others are dropped
-/// with a warning.
+/// A router whose rule Tribune cannot evaluate gets a route that matches all requests of the
+/// instance's other routers, and answers 503 wherever it outranks them. Several such routes for one
+/// transport (such as HTTPS or TCP) would match the same requests. So only the one with the highest
+/// priority is kept, and the others are dropped with a warning.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
     let mut unevaluable: Vec<_> = routers
         .extract_if(.., |router| router.unevaluable_rule.is_some())
         .collect();
     unevaluable.order_by_key(|router| router.route.priority);
     let mut routes: Vec<_> = routers.into_iter().map(|router| router.route).collect();
-    let mut restricted = SortedMap::<Transport, DeclaredRoute>::new();
+    let mut closed_by_transport = SortedMap::<Transport, DeclaredRoute>::new();
     for router in unevaluable {
         let mut route = router.route;
-        let is_first_of_transport = !restricted.contains_key(&route.transport);
+        let is_first_of_transport = !closed_by_transport.contains_key(&route.transport);
         if is_first_of_transport && !routes.is_empty() {
             route.condition = Condition::any(routes.iter().map(|other| other.condition.clone()));
-            restricted.insert(route.transport, route);
+            closed_by_transport.insert(route.transport, route);
             continue;
         }
 
-        // Tribune cannot evaluate the rule of `route`, whose middlewares may restrict access. If
-        // the instance has other routes, one such route is kept for each transport, such as HTTPS
-        // or TCP. It answers 503, so that requests cannot avoid those middlewares by using the
-        // other routes.
-        //
-        // `route` is dropped here, so the kept route must cover its listeners too. If the two have
-        // different listeners, clear the list in `kept`: an empty list means all listeners.
-        if let Some(kept) = restricted.get_mut(&route.transport)
+        // `route` is dropped, so the route that is kept for its transport must cover its listeners
+        // too. An empty list means all listeners.
+        if let Some(kept) = closed_by_transport.get_mut(&route.transport)
             && kept.listeners != route.listeners
         {
             kept.listeners.clear();
@@ -105,7 +90,7 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
             reader.warn(name, problem, Effect::Dropped);
         }
     }
-    routes.extend(restricted.into_values());
+    routes.extend(closed_by_transport.into_values());
     routes
 }
 
@@ -134,26 +119,16 @@ pub(super) fn default_rule(reader: &Reader<'_>) -> Result<String, Problem> {
 
 /// Reads the options that decide which requests a router matches: its rule, priority, entry points
 /// and `tls`. The route's middlewares and target are filled in later, by `complete`.
+///
+/// Fails if the rule or the list of entry points is invalid, because it is then unknown which
+/// requests should get a 503. Other invalid options only close the route.
 fn read_matching(
     reader: &Reader<'_>,
     protocol: Protocol,
     name: &str,
     options: &mut Options<'_>,
 ) -> Result<Router, Problem> {
-    let rule = match protocol {
-        Protocol::Tcp => options.required("rule")?.to_owned(),
-        Protocol::Http => match options.text("rule")? {
-            Some(rule) => rule.to_owned(),
-            None => default_rule(reader)?,
-        },
-    };
-
-    // A router with an invalid option still gets a route, which answers 503. Otherwise its requests
-    // could fall through to a less protected route. To arrange that, `value_or_close` adds a
-    // `Part::Closed` to `parts`, the steps that each request passes through.
-    //
-    // If the rule or the list of entry points is invalid, it is unknown which requests should get
-    // the 503. This function then returns an error, and no route is created.
+    let rule = read_rule(reader, protocol, options)?;
     let mut parts = Vec::new();
     let syntax = value_or_close(read_syntax(options), &mut parts);
 
@@ -171,14 +146,9 @@ fn read_matching(
     // The rule contains a matcher that Tribune cannot evaluate, so `condition` may match too many
     // requests. Such a route must not forward any of them.
     if let Some(problem) = translator.untested {
-        // Tribune cannot evaluate some matchers in this router's rule, so the router will answer
-        // 503 instead of forwarding. If the remaining `condition` is `ALWAYS`, that would block the
-        // requests of every service, so drop the router.
-        //
-        // A router with middlewares must be kept, though. The middlewares may restrict access, and
-        // requests could otherwise bypass them through another router of the same instance. The
-        // function `routes` later replaces `ALWAYS` with the conditions of the instance's other
-        // routers, so that only this instance's requests are blocked.
+        // A closed route that matches everything would block the requests of every service, so drop
+        // the router. A router with middlewares must be kept, because they may restrict access.
+        // `routes` later narrows it to the requests of this instance.
         if condition == Condition::ALWAYS {
             if !options.has("middlewares") {
                 return Err(problem);
@@ -231,6 +201,22 @@ fn read_matching(
         route,
         unevaluable_rule,
     })
+}
+
+/// Reads the text of a router's rule. A TCP router must have one, while an HTTP router has a
+/// default.
+fn read_rule(
+    reader: &Reader<'_>,
+    protocol: Protocol,
+    options: &mut Options<'_>,
+) -> Result<String, Problem> {
+    match protocol {
+        Protocol::Tcp => Ok(options.required("rule")?.to_owned()),
+        Protocol::Http => match options.text("rule")? {
+            Some(rule) => Ok(rule.to_owned()),
+            None => default_rule(reader),
+        },
+    }
 }
 
 /// Returns the value of an option. If the option is invalid, returns `None` and records the problem
