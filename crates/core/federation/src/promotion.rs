@@ -71,10 +71,8 @@ pub fn check(
         report
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
-        // We have just reported that we cannot replicate from the current primary. If the cause is
-        // our replication token, report a further problem. After the promotion, the old primary
-        // will replicate from us. If it has no replication token configured, it falls back on ours,
-        // and ours is faulty.
+        // After the promotion, the old primary will replicate from us. If it has no replication
+        // token configured, it falls back on ours, which has just failed.
         if error.is_about_token() && context.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \
@@ -90,8 +88,8 @@ pub fn check(
     report
 }
 
-/// Adds to `obstacles`, the reasons not to promote this datacenter to primary. It adds one if ACLs
-/// are off here but used by another datacenter with the same primary, and likewise for the mesh.
+/// Adds an obstacle to promotion if ACLs are off here but used by another datacenter with the same
+/// primary, and likewise for the mesh.
 fn add_disabled_features(context: ServerContext<'_>, peers: &[Peer], obstacles: &mut Vec<String>) {
     let name = context.name();
     let previous = context.primary();
@@ -110,10 +108,8 @@ fn add_disabled_features(context: ServerContext<'_>, peers: &[Peer], obstacles: 
     }
 }
 
-/// Checks for recorded differences between this datacenter's ACL objects or configuration entries
-/// and those of the current primary datacenter. Such differences are a reason not to promote this
-/// datacenter to primary. For each kind of data that differs, this appends a message to
-/// `obstacles`.
+/// Adds an obstacle to promotion for each scope in which rows are recorded as differing from the
+/// current primary's.
 fn add_differing_rows(context: ServerContext<'_>, is_planned: bool, obstacles: &mut Vec<String>) {
     let previous = context.primary();
     let shows_names = true;
@@ -130,33 +126,27 @@ fn add_differing_rows(context: ServerContext<'_>, is_planned: bool, obstacles: &
     }
 }
 
-/// Returns a message that blocks this datacenter's promotion to primary if it may not have all of
-/// the primary's ACLs and configuration entries yet. The promotion is blocked until this datacenter
-/// has a record that its first replication of that data is complete.
+/// Returns an obstacle to promotion unless this datacenter has a record that its first replication
+/// of the primary's ACLs and configuration entries is complete.
 fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option<String> {
     let name = context.name();
     let previous = context.primary();
     let copies = context.view.copies();
-    // A datacenter must have the primary's data before it can take the primary's place.
-    // `has_learned` is true for a kind of data once we have a record that it was replicated
-    // completely.
-    if context
+    let has_finished_first_copy = context
         .owned_scopes()
-        .all(|scope| copies.has_learned(&scope))
-    {
+        .all(|scope| copies.has_learned(&scope));
+    if has_finished_first_copy {
         return None;
     }
 
-    // For ACLs or configuration entries, we have no record that replication from the primary has
-    // ever completed. It may still be running. Or it may have been done by an older version of
-    // Tribune, which did not record completion. The operator gets a different message for each
-    // case. Older versions did record which cluster the data came from, so we recognize their work
-    // by `origins` not being empty.
-    let was_copied_without_lineage = context
+    // The first replication may still be running, or may have been done by an older version of
+    // Tribune, which did not record completion. Older versions did record which cluster the data
+    // came from, so `origins` is not empty in that case.
+    let was_copied_by_older_version = context
         .owned_scopes()
         .filter(|scope| !copies.has_learned(scope))
         .all(|scope| !rolling_upgrade::origins(context.view, &scope, previous).is_empty());
-    if was_copied_without_lineage && !is_planned {
+    if was_copied_by_older_version && !is_planned {
         return Some(format!(
             "{name} has copied from {previous} only with a version before 0.5, so it cannot \
              tell what it lacks. Upgrade {previous} first, or use -force if it is lost"
@@ -190,8 +180,8 @@ pub(crate) fn lacks_tokens(context: ServerContext<'_>) -> String {
     )
 }
 
-/// `report` lists what prevents this datacenter from being promoted to primary. Returns true if the
-/// report is obsolete, because a different datacenter has become the primary since it was made.
+/// Returns true if the promotion `report` is obsolete, because a different datacenter has become
+/// the primary since it was made.
 pub fn is_outdated(context: ServerContext<'_>, report: &Promotion) -> bool {
     context.primary() != report.previous
 }
@@ -216,15 +206,13 @@ pub fn peers_with_newer_rows(context: ServerContext<'_>, peers: &[Peer]) -> Vec<
         .collect()
 }
 
-/// Before this datacenter is promoted to primary, it checks whether other datacenters have received
-/// changes that it has missed. Returns the query that asks the datacenter `peer` for those changes.
-/// `scope` selects either ACLs or configuration entries.
+/// Returns the query that asks the datacenter `peer` for the changes in `scope` that this
+/// datacenter has missed.
 pub fn query(context: ServerContext<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
     let stream = context.view.copies().streams().get(scope);
-    // `cursor` is the position up to which we have replicated another datacenter's log. If `peer`
-    // is that datacenter, ask only for the changes after that position. But if `peer` is a
-    // different datacenter, or has been replaced by an unrelated cluster (`is_foreign`), the
-    // position means nothing to it. Then ask for all rows.
+    // Our replication cursor is a position in the log of the datacenter that we replicate from. It
+    // means nothing to a different datacenter, or to an unrelated cluster that has taken the
+    // source's place (`is_foreign`), so those are asked for all rows.
     let stream = stream.filter(|stream| stream.settings.source == peer && !stream.is_foreign);
     let after = stream.and_then(|stream| stream.cursor);
     let detail = if after.is_some() {
@@ -257,11 +245,8 @@ pub fn compare(
     let changes = CopyPlan::new(context, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
-            // We are checking whether this datacenter lags too far behind to be promoted, and the
-            // datacenter `peer` has a version of this row that we lack. Report the row as missing,
-            // unless `peer` is a secondary and wrote that version itself. A secondary's own writes
-            // are not replicated to other datacenters, so lacking one does not mean that we lag
-            // behind.
+            // A row that a secondary wrote itself does not count as missing. A secondary's own
+            // writes are not replicated, so lacking one does not mean that we lag behind.
             RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == context.primary() =>
             {
@@ -321,27 +306,21 @@ pub fn catch_up(
     if !shares_history {
         return Ok(Vec::new());
     }
-    // We are about to become the primary, and are fetching the latest changes from the datacenter
-    // `peer` first. Do not let those changes overwrite edits that were made in this datacenter.
-    //
-    // Normally, an overwritten edit is saved in a conflict record. But those records belong to
-    // ongoing replication, which ends when we become the primary, so the edit would be lost. The
-    // operator still learns of the difference, because `peer` reports it once it replicates from
-    // us.
+    // Do not let the changes from `peer` overwrite edits that were made in this datacenter.
+    // Becoming the primary ends the conflict records that would save such an edit. The operator
+    // still learns of the difference, because `peer` reports it once it replicates from us.
     plan.spare_own_rows(context);
-    // `learned` is merged into our version vector, to record that we have all the writes of `peer`.
-    // If we have skipped one of those writes to keep a local edit, record nothing. The two edits
-    // conflict, and an operator should choose between them. If we claimed to have the skipped
-    // write, `peer` would take our row for a later edit, and would silently discard its own.
+    // `learned` records that we have all the writes of `peer`, so leave it empty if we skipped one
+    // to keep a local edit. Otherwise `peer` would take our row for a later edit and silently
+    // discard its own, instead of letting an operator choose.
     let learned = if plan.skips_writes {
         Some(Lineage::default())
     } else {
         plan.learned
     };
     let progress = CopyProgress {
-        // Before becoming the primary, we fetch the last changes from other datacenters, and `peer`
-        // is one of them. `cursor` records how far we have replicated the old primary's log. `peer`
-        // may be a secondary with a log of its own, so store no position.
+        // The cursor is a position in the old primary's log. `peer` may be a secondary with a log
+        // of its own, so store no position.
         cursor: None,
         learned,
         upstream: Vec::new(),
@@ -351,21 +330,15 @@ pub fn catch_up(
     Ok(parts.commands)
 }
 
-/// Returns true if our replication of another datacenter's log has reached the position `target`.
-/// `cursor` is how far it has got.
-///
-/// `query` is the request with which we asked for `target`, and holds the cursor at that time. It
-/// shows whether replication has advanced since. If it has not, `cursor` may refer to log entries
-/// that the other datacenter has lost.
+/// Returns true if `cursor`, our position in another datacenter's log, has reached `target`.
+/// `query` is the request that returned `target`, and holds the cursor at that time.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
-    // `cursor` is how far we have replicated another datacenter's log, and `target` is the position
-    // that we want to reach. Comparing their indexes is wrong if that datacenter has lost the end
-    // of its log and reused the indexes. That cannot have happened if both positions have the same
-    // `epoch`, which changes with each election or restore.
+    // Log indexes cannot be compared if the other datacenter has lost the end of its log and reused
+    // them. That cannot have happened within one `epoch`, which changes with each election or
+    // restore.
     //
-    // The `era` changes only with a restore or a recovery. Within one era, a datacenter can still
-    // lose entries, if its servers are started from old disk images. So if only the eras match, we
-    // also require that `cursor` has moved since we asked for `target`. That proves that `cursor`
+    // An `era` changes only with a restore or a recovery, so servers that start from old disk
+    // images can lose entries within it. A cursor that has moved since `query` proves that it
     // refers to the log as it is now.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
@@ -408,12 +381,10 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     ownership.was_primary |= context.is_primary();
-    // `configured_in` is the number of promotions that had happened when `primary_datacenter` last
-    // changed. If it is far behind when the operator next edits the setting, the servers may
-    // suspect that the edit predates the latest promotion, and ignore it.
-    //
-    // This is the first promotion that we hear of, and our setting already names the promoted
-    // datacenter. So the setting is up to date, and `configured_in` must say so.
+    // If the first promotion that we hear of agrees with our `primary_datacenter` setting, record
+    // in `configured_in` that the setting is up to date as of that promotion. Otherwise the
+    // operator's next edit of the setting could look older than the latest promotion, and be
+    // ignored.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

@@ -21,18 +21,15 @@ use crate::context::command;
 use crate::status::{answered, newer_claim, rank, related_peers, supersedes};
 use crate::{Peer, ServerContext, promotion};
 
-/// When gossip advertises a new primary datacenter, a server repeatedly asks the other datacenters
-/// to confirm it. This is the shortest pause between two rounds of asking. The pause doubles up to
-/// `SURVEY_PAUSE_MAX`, because the confirmation may never come. For example, the advertisement may
-/// be from an unrelated cluster in the WAN pool.
+/// The shortest pause between two surveys of the other datacenters. The pause doubles up to
+/// `SURVEY_PAUSE_MAX`, because a new primary that gossip advertises may never be confirmed. For
+/// example, it may belong to an unrelated cluster in the WAN pool.
 const SURVEY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// How long a datacenter that is becoming the primary tries to fetch the others' last changes.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
-/// When an edit of `primary_datacenter` makes this datacenter the primary, it first tries to fetch
-/// the old primary's last changes. If the old primary does not respond within this time, the
-/// takeover continues without it. The wait is needed because a server that has just restarted takes
-/// a moment to find the other datacenters.
+/// How long a takeover waits for the old primary to answer, if an edit of `primary_datacenter`
+/// started it. A server that has just restarted takes a moment to find the other datacenters.
 const REJOIN_TIME: Duration = Duration::from_secs(3);
 
 /// The next action that the server must perform to keep its record of the primary datacenter up to
@@ -59,13 +56,11 @@ pub struct OwnershipReconciler {
     /// How long to wait before asking the other datacenters again who the primary is. The wait
     /// doubles each time.
     survey_pause: Duration,
-    /// This server polls the other datacenters to learn whether one of them has been promoted to
-    /// primary. If the last poll found a new promotion, this is the promoted datacenter's
-    /// announcement.
+    /// The announcement of a new primary that the last survey of the other datacenters found, if
+    /// any.
     found_claim: Option<Claim>,
-    /// Before this datacenter becomes the primary, it tries for a limited time to fetch the other
-    /// datacenters' latest changes. This is the moment from which that time is measured, or `None`
-    /// if this datacenter is not becoming the primary.
+    /// The start of the limited time in which this datacenter tries to fetch the others' last
+    /// changes, or `None` if it is not becoming the primary.
     takeover_wait_since: Option<Duration>,
     /// The reason why this datacenter cannot become the primary, as a message for the operator.
     obstacle: Option<String>,
@@ -84,9 +79,8 @@ impl OwnershipReconciler {
         announced: Option<(u64, &str)>,
         is_pool_new: bool,
     ) -> ReconcileStep {
-        // Changing the primary datacenter requires a history of the writes that this cluster has
-        // made and replicated. The cluster starts that history only when all its servers run a
-        // version of Tribune that supports it. Until then, there is nothing to do.
+        // Changing the primary requires a history of writes, which the cluster starts only once all
+        // its servers run a version of Tribune that supports it.
         let tracks_writes = context.view.copies().has_begun();
         if !tracks_writes {
             return ReconcileStep::Idle;
@@ -103,9 +97,8 @@ impl OwnershipReconciler {
 
         let is_new_takeover = is_taking_over && self.takeover_wait_since.is_none();
         let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
-        // While this datacenter is becoming the primary, our servers delay the client writes that
-        // only a primary can handle. The next step of the takeover is chosen only after a poll of
-        // the other datacenters. So poll without backing off, to keep the delay short.
+        // Survey without backing off during a takeover. Client writes that need the primary are
+        // delayed until it ends, and each of its steps waits for a survey.
         let can_take_over = is_taking_over && self.obstacle.is_none();
         let resets_backoff = !needs_survey || is_pool_new || can_take_over;
         if resets_backoff {
@@ -134,13 +127,9 @@ impl OwnershipReconciler {
         self.found_claim = claim.cloned();
 
         if let Some(claim) = claim {
-            // Another datacenter has been promoted to primary. If we are a secondary that has just
-            // been set up, do not record the promotion yet.
-            //
-            // Our leader must first store the initial `primary_datacenter` setting in the Raft
-            // state, and that setting probably still names the old primary. If it were stored after
-            // the promotion, it would look like a new edit by the operator, and would switch us
-            // back to the old primary.
+            // A secondary that has just been set up must store its initial `primary_datacenter`
+            // setting before it records a promotion. That setting probably names the old primary,
+            // so if stored later, it would look like an operator's edit and switch us back.
             let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
             if !is_ready {
                 return ReconcileStep::Idle;
@@ -154,21 +143,17 @@ impl OwnershipReconciler {
         resume_acl_replication(context, peers).map_or(ReconcileStep::Idle, ReconcileStep::Write)
     }
 
-    /// Decides whether this datacenter can complete its promotion to primary.
+    /// Decides, after a `ReconcileStep::CatchUp`, whether this datacenter can become the primary.
     ///
-    /// Before it becomes the primary, a datacenter fetches the latest changes from other
-    /// datacenters (`ReconcileStep::CatchUp`). Call this after that step. Pass false for
-    /// `is_complete` if the changes of any datacenter could not be fetched or stored. The promotion
-    /// then waits for another attempt. After `CATCH_UP_TIME_MAX`, it goes ahead without those
-    /// changes.
+    /// Pass false for `is_complete` if the changes of any datacenter could not be fetched or
+    /// stored. The takeover then waits for another attempt. After `CATCH_UP_TIME_MAX`, it goes
+    /// ahead without those changes.
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
-            // Make this datacenter the primary, without creating a `Claim` (the announcement that
-            // tells other datacenters to switch to us). If an operator ran `operator promote`, a
-            // claim is already stored, and passing `None` keeps it. If the operator edited
-            // `primary_datacenter` instead, nothing is announced, because the operator must edit
-            // that setting in the other datacenters too.
+            // Announce no new promotion. After `operator promote`, a claim is already stored, and
+            // `None` keeps it. After an edit of `primary_datacenter`, the operator must edit that
+            // setting in the other datacenters too.
             let new_claim = None;
             ReconcileStep::Write(promotion::take_over(context, new_claim))
         } else {
@@ -206,10 +191,8 @@ impl OwnershipReconciler {
         context: ServerContext<'_>,
         announced: Option<(u64, &str)>,
     ) -> bool {
-        // Servers advertise the latest promotion of a primary datacenter in WAN gossip
-        // (`announced`). If that promotion is newer than the last one in our Raft state
-        // (`context.claim()`), we have missed it, and must ask the other datacenters about it. If
-        // our Raft state has no promotion, any advertised one counts as newer.
+        // We have missed a promotion if WAN gossip advertises a newer one than our Raft state has.
+        // If our Raft state has none, any advertised promotion counts as newer.
         let is_announcement_newer = announced > context.claim().map(rank);
         if self.has_unrecorded_claim(context) || is_announcement_newer {
             return true;
@@ -222,23 +205,16 @@ impl OwnershipReconciler {
     /// have not replicated yet, and other secondaries may be further ahead than we are.
     fn continue_takeover(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
-        // Before becoming the primary, we try for a limited time to fetch the other datacenters'
-        // latest changes. We do not start fetching while `self.obstacle` blocks the promotion. So
-        // keep restarting the clock until the obstacle is gone, or the time could be used up before
-        // we have fetched anything.
+        // No changes are fetched while an obstacle blocks the takeover. So keep restarting the
+        // clock, or the time for fetching could be used up before we have fetched anything.
         if self.obstacle.is_some() || self.takeover_wait_since.is_none() {
             self.takeover_wait_since = Some(context.now);
         }
 
-        // Before becoming the primary, we should fetch the old primary's latest writes, so that
-        // they are not lost. If it has not answered our status request, wait a while, in case it is
-        // only briefly unreachable.
+        // If the old primary has not answered, wait a while, so that its latest writes are not lost
+        // when it is only briefly unreachable.
         let is_promoted = is_promoted(context);
         let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
-        // Choose how long to wait for the old primary to answer before this datacenter becomes the
-        // primary without it. After `operator promote`, wait for all of the time that is allowed
-        // for fetching its last changes. After a restart with a new `primary_datacenter` setting,
-        // wait just long enough for this server to find the other datacenters again.
         let wait_max = if is_promoted {
             CATCH_UP_TIME_MAX
         } else {
@@ -254,13 +230,11 @@ impl OwnershipReconciler {
             .filter(|(name, _)| *name == context.primary())
             .map(|(name, _)| name.to_owned())
             .collect();
-        // Before becoming the primary, also fetch the latest changes from the other secondaries,
-        // which may have writes that we lack.
-        //
-        // That is unnecessary in an orderly handover, in which `operator promote` has made the old
-        // primary step down, and we can still fetch all its writes. There is no such handover if
-        // the operator has only edited `primary_datacenter`, or if the old primary is unreachable.
-        if !is_promoted || is_primary_silent {
+        // The other secondaries may have writes that we lack, so fetch from them too. That is
+        // unnecessary if `operator promote` has made the old primary step down, and we can still
+        // fetch all its writes.
+        let is_orderly_handover = is_promoted && !is_primary_silent;
+        if !is_orderly_handover {
             for (name, status) in related_peers(context, peers) {
                 if name != context.primary() && status.is_in_step {
                     sources.push(name.to_owned());
@@ -339,11 +313,7 @@ fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
 }
 
 /// Returns the command that records this server's `primary_datacenter` setting in the Raft state,
-/// where the other servers can see it. Returns `None` if that value is already recorded.
-///
-/// An edited setting does not take effect at once. Each server first records its own value with
-/// this command. When a majority of the servers have recorded the same value, the leader applies
-/// that value.
+/// where the leader looks for a majority. Returns `None` if that value is already recorded.
 fn report_setting(context: ServerContext<'_>) -> Option<Command> {
     let in_effect = context.ownership().configured;
     let primary = &context.settings.primary;
@@ -388,9 +358,8 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     if let Some(configured) = pending_majority_setting(context) {
         return Some(context.reconcile(ownership_after_config_change(context, configured)));
     }
-    // `primary_datacenter` has not changed, but other settings may have, such as `kv_replication`.
-    // Work out which data the current settings tell us to replicate, and compare that with the list
-    // in the Raft state.
+    // `primary_datacenter` has not changed, but settings such as `kv_replication` may have changed
+    // which data we should replicate.
     let wanted = context.update(context.view.copies().ownership().cloned());
     let current_streams = context
         .view
@@ -415,14 +384,8 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
-        // The servers have loaded a new `primary_datacenter` setting, which may name a former
-        // primary. Either the operator wants to switch back to that datacenter, or the setting is
-        // outdated. To tell which, count the promotions since the previous change of the setting.
-        //
-        // After a single promotion, naming a former primary can only mean switching back, so obey
-        // the setting. After several, the operator may have edited the file to match the first
-        // promotion, and the servers may have loaded it only after the second. In that case, keep
-        // the current primary.
+        // After a single promotion, a setting that names a former primary can only mean that the
+        // operator wants to switch back. After several, it may be an edit that was loaded late.
         let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
         has_several_promotions && claim.former.contains(configured)
     });
@@ -441,9 +404,6 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
 /// Returns the command that turns on ACL replication, if this datacenter is a former primary that
 /// still manages global ACL tokens on its own. Those tokens belong to the current primary, so this
 /// datacenter must replicate them from there.
-///
-/// `peers` holds the status of each other datacenter. If the current primary has ACL writes that
-/// were made here, it has replicated from us, which shows that we were the primary before.
 fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
     let (_, primary) = answered(peers).find(|(name, _)| *name == context.primary())?;
     let ownership = context.view.copies().ownership()?;
@@ -453,14 +413,10 @@ fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<
 
     let written_here = context.view.copies().written(&CopyScope::Access);
     let seen_by_primary = primary.lineage.within(&CopyScope::Access);
-    // This datacenter does not replicate ACL tokens, and there are two possible reasons. If it is a
-    // secondary that was never configured to replicate them, it should keep its own tokens, so do
-    // nothing. If it is a former primary, the current primary has taken over its tokens, and it
-    // must replicate them from there.
-    //
-    // We recognize a former primary by the fact that the current primary has some of our ACL
-    // writes.
-    if !seen_by_primary.is_related_to(&written_here) {
+    // We were the primary before if the current primary has some of our ACL writes. Otherwise we
+    // are a secondary that was never configured to replicate tokens, and keep our own.
+    let is_former_primary = seen_by_primary.is_related_to(&written_here);
+    if !is_former_primary {
         return None;
     }
 

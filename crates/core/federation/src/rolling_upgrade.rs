@@ -23,6 +23,9 @@ use crate::parts::batches;
 use crate::plan::{has_expired, has_hidden_secret, is_locked, with_secret};
 use crate::{CopyError, ServerContext};
 
+/// The index with which a check-and-set write requires that the key does not exist.
+const ABSENT_KEY_INDEX: Index = Index(0);
+
 /// All current rows of another datacenter, read with the queries that *earlier* versions of
 /// Tribune understand. Those queries return only the rows' content, without the version vectors
 /// that normal replication uses.
@@ -34,34 +37,24 @@ pub struct EarlierRows {
     /// data. The values are the creation time of the anonymous token when ACLs are replicated, the
     /// ids of the CA roots for configuration entries, and the cluster id for KV entries.
     pub origins: Vec<String>,
-    /// True if we are replicating KV entries from a datacenter that was restored from a snapshot.
-    /// KV replication uses the cluster id to check that it is still reading from the same cluster.
-    /// A restore can change that id, so an unfamiliar id must then be accepted.
+    /// True if we are replicating KV entries from a datacenter that was restored from a snapshot. A
+    /// restore can change the cluster id, so an unfamiliar id must then be accepted.
     pub is_restored: bool,
     pub index: Index,
 }
 
-/// Returns true if a remote cluster is the one from which an older version of Tribune replicated
-/// our rows. The datacenter's name does not prove that, because the datacenter may have been
-/// rebuilt as a new cluster. `scope` says which rows are meant: ACLs, configuration entries or a KV
-/// prefix.
-///
-/// `reported` holds the values by which the remote cluster identifies itself, such as its cluster
-/// id or the ids of its CA roots. One of them must match a value that was saved along with our
-/// rows.
+/// Returns true if the cluster that identifies itself by the values in `reported` is the one from
+/// which our rows in `scope` were replicated. The name `source` does not prove that, because the
+/// datacenter may have been rebuilt as a new cluster.
 pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, reported: &[String]) -> bool {
     origins(view, scope, source)
         .iter()
         .any(|origin| reported.contains(origin))
 }
 
-/// Returns values that identify the cluster from which we have replicated our rows, such as its
-/// cluster id or the ids of its CA roots. `scope` says which rows are meant: ACLs, configuration
-/// entries or a KV prefix. The list is empty if no value is known.
-///
-/// Before replication overwrites our rows, it checks that the other datacenter is still the cluster
-/// that they came from. It normally does so by comparing the two datacenters' histories of writes.
-/// Older versions of Tribune keep no history, so these values are compared instead.
+/// Returns the saved values that identify the cluster from which our rows in `scope` were
+/// replicated, such as its cluster id or the ids of its CA roots. The list is empty if no value is
+/// known.
 pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<String> {
     match scope {
         CopyScope::Access | CopyScope::Policies => match view.acl().origin() {
@@ -79,8 +72,8 @@ pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<Strin
     }
 }
 
-/// The keys under `prefix` are replicated from the datacenter `source`. Returns the name of the
-/// internal KV key in which we remember that datacenter's cluster id.
+/// Returns the internal KV key that holds the cluster id of `source`, the datacenter from which the
+/// keys under `prefix` are replicated.
 fn origin_key(source: &str, prefix: &Key) -> Key {
     Key::from(format!("{KEY_ORIGINS}{source}/{prefix}origin").as_str())
 }
@@ -106,13 +99,9 @@ pub fn plan(
 ) -> Result<Vec<Command>, CopyError> {
     let changes = differing_rows(context, scope, answer)?;
     let is_same_cluster = is_origin(context.view, scope, source, &answer.origins);
-    // An unrelated cluster should not overwrite our rows. `is_same_cluster` is false if the
-    // datacenter `source` does not have the cluster id that we have stored for it.
-    //
-    // But a snapshot restore can change a cluster's id, so the id proves nothing after a restore.
-    // If `source` was restored, and we have replicated from it before, we assume that it is still
-    // the same cluster. This accepts a small risk, so that replication does not stop after a
-    // legitimate restore.
+    // An unrelated cluster must not overwrite our rows, but a snapshot restore can change a
+    // cluster's id. So a restored source that we have replicated from before counts as the same
+    // cluster. This accepts a small risk, so that replication survives a legitimate restore.
     let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
     if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes
@@ -147,7 +136,7 @@ fn record_origin(context: ServerContext<'_>, source: &str, prefix: &Key, origin:
         .view
         .kv()
         .get(&key)
-        .map_or(Index(0), |row| row.modify_index);
+        .map_or(ABSENT_KEY_INDEX, |row| row.modify_index);
     let set = KvSet {
         key,
         value: origin.to_owned().into(),
@@ -175,9 +164,8 @@ fn differing_rows(
         if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id)
             && !should_copy_token(context, token)
         {
-            // This token must not be replicated, for example because it is local to the primary
-            // datacenter. Skip it, as if the primary did not have it. If we have replicated a token
-            // with this id before, ours will be deleted.
+            // Treat a token that must not be replicated as if the primary did not have it. If we
+            // have replicated a token with this id before, ours will be deleted.
             continue;
         }
         let replicates_all_tokens = !context.lacks_tokens();
@@ -186,11 +174,9 @@ fn differing_rows(
         }
         let (_, new) = old_and_new.entry(id).or_default();
         *new = if is_secret_hidden {
-            // Our replication token may not read secrets, so the primary sent this token without
-            // one. Fill in the secret from our stored token with the same accessor id. If the
-            // primary has reused that id for a different token, we do not know the secret, and
-            // `with_secret` returns `None`. Our stored token is then deleted, because the primary
-            // does not have it any more.
+            // Our replication token may not read secrets, so take the secret from our stored token
+            // with the same accessor id. If the primary has reused that id for a different token,
+            // the result is `None`, and our stored token is deleted.
             with_secret(context, row)
         } else {
             Some(row.clone())
@@ -227,10 +213,8 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     }
     match (old, new) {
         (Some(old), Some(new)) => !old.has_content_of(new),
-        // Delete an ACL row that the primary lacks, unless it is this datacenter's
-        // `initial_management` token. This code runs during a rolling upgrade, and has to behave
-        // like the older version of Tribune, which keeps that token. The token is deleted once the
-        // upgrade is complete.
+        // Keep this datacenter's `initial_management` token although the primary lacks it, as the
+        // older version of Tribune does. The token is deleted once the upgrade is complete.
         (Some(CopiedRow::Acl(old)), None) => {
             let initial_secret = context.settings.initial_management.expose();
             old.token()
@@ -257,13 +241,9 @@ fn loses_local_row(change: &Change) -> bool {
 /// The order in which changes to ACL rows are applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CopyOrder {
-    /// The anonymous token is written before all other replicated ACL rows. Its creation time
-    /// identifies the cluster that our rows came from: we recognize the primary because its
-    /// anonymous token has the same time as our copy.
-    ///
-    /// If replication were interrupted after storing other rows but before this token, the next
-    /// attempt would take the primary for an unrelated cluster. It would then refuse to replicate
-    /// deletions.
+    /// The anonymous token is written first, because its creation time identifies the cluster that
+    /// our rows came from. If replication were interrupted before this token, the next attempt
+    /// would take the primary for an unrelated cluster, and refuse its deletions.
     AnonymousToken(AclKind),
     /// Any replicated ACL row other than the anonymous token. These rows are sorted by `AclKind`,
     /// so that a policy is stored before the roles and tokens that refer to it.
@@ -336,9 +316,8 @@ fn key_commands(context: ServerContext<'_>, prefix: &Key, changes: Vec<Change>) 
         .collect()
 }
 
-/// Converts `changes`, the differences between our KV entries and the source datacenter's, into
-/// writes for the local KV store. Splits those writes into groups that each fit the size limits of
-/// one push (an atomic write of many keys).
+/// Converts `changes` into KV edits, in groups that each fit the size limits of one push (an atomic
+/// write of many keys).
 fn split_into_pushes(changes: Vec<Change>) -> Vec<Vec<Edit>> {
     let mut pushes = Vec::<Vec<Edit>>::new();
     let mut push_bytes = 0;
@@ -363,7 +342,10 @@ fn split_into_pushes(changes: Vec<Change>) -> Vec<Vec<Edit>> {
 fn key_edit(change: Change) -> Option<Edit> {
     let old = key_row(change.old);
     let new = key_row(change.new);
-    let expected = Some(old.as_ref().map_or(Index(0), |old| old.modify_index));
+    let expected = Some(
+        old.as_ref()
+            .map_or(ABSENT_KEY_INDEX, |old| old.modify_index),
+    );
     Some(Edit {
         is_delete: new.is_none(),
         row: new.or(old)?,

@@ -66,18 +66,17 @@ pub fn route(
         return Route::Here;
     }
     match acl_command {
-        // Only the primary datacenter may bootstrap ACLs. Here, a promotion has moved the primary
-        // away from the datacenter that `primary_datacenter` names. So the error names the actual
-        // primary, instead of referring to that outdated setting.
+        // A promotion has moved the primary away from the datacenter that `primary_datacenter`
+        // names. So this refusal names the actual primary, and not that outdated setting.
         AclCommand::Bootstrap { .. } if context.primary() != context.settings.primary => {
             refuse(format!(
                 "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
                 context.primary()
             ))
         }
-        // Refuse an ACL bootstrap in a secondary datacenter. A secondary gets its tokens from the
-        // primary, so it has never used its own one-time bootstrap. If we allowed the request,
-        // which needs no token, anybody could get a management token.
+        // A secondary gets its tokens from the primary, so it has never used its own one-time
+        // bootstrap. If we allowed the request, which needs no token, anybody could get a
+        // management token.
         AclCommand::Bootstrap { .. } => refuse(format!(
             "cannot bootstrap while primary_datacenter is {:?}: bootstrap that datacenter, and set \
              acl.tokens.replication here",
@@ -94,9 +93,8 @@ pub fn route(
         _ if context.has_own_tokens() || !context.settings.has_acl => Route::Here,
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
         write if write.is_global(context.view.acl()) => Route::Primary,
-        // Writes of global objects were routed above, so this creates a token that is local to this
-        // datacenter. A secondary allows local tokens only if `acl.enable_token_replication` is on.
-        // `lacks_tokens` is true if that setting is off.
+        // Global objects were routed above, so this token is local to this datacenter. A secondary
+        // allows local tokens only if `acl.enable_token_replication` is on.
         AclCommand::Create(row) if row.token().is_some() && context.lacks_tokens() => {
             refuse("Local tokens are disabled: set acl.enable_token_replication".to_owned())
         }
@@ -111,14 +109,12 @@ pub fn may_send_on(from: &str, hops: usize, target: &str) -> bool {
     hops < HOPS_MAX && target != from
 }
 
-/// A client may retry a write after this datacenter has applied it and then stopped being the
-/// primary. Forwarding the retry to the new primary would apply the write twice. So this function
-/// looks for the stored outcome of an earlier attempt, which the caller returns instead.
+/// Returns the stored outcome of an earlier attempt at the same write. This datacenter may have
+/// applied the write and then stopped being the primary, so forwarding the client's retry would
+/// apply it twice.
 pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
-    // We are looking for the result of an earlier attempt at the same write, so that a client's
-    // retry is not applied twice. An attempt that was refused because this datacenter was not the
-    // primary (`NotOwner`) does not count. It changed nothing, so the retry must still be sent to
-    // the primary.
+    // An attempt that was refused because this datacenter was not the primary changed nothing, so
+    // the retry must still be sent to the primary.
     view.result_of(origin)
         .filter(|outcome| !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_))))
 }
@@ -175,12 +171,8 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
     let Ok(Some(planned)) = write::plan(entries, &Permissions::All, context.name(), write) else {
         return None;
     };
-    // Find out which configuration entry the deletion affects. `planned` lists the entries that
-    // `write` would store and delete.
-    //
-    // Deleting one intention stores a shortened version of the `service-intentions` entry that
-    // contained it, so that entry is in `planned.put`. Deleting a whole entry puts its key into
-    // `planned.delete`.
+    // Deleting one intention stores a shortened `service-intentions` entry, which is in
+    // `planned.put`. Deleting a whole entry puts its key into `planned.delete`.
     let key = match planned.put.first() {
         Some(row) => row.key(),
         None => planned.delete.into_iter().next()?,

@@ -1,6 +1,7 @@
 //! Resolves replication conflicts as an operator has decided. The *copy* is this datacenter, and
-//! the *source* is the one that it replicates from: for ACLs and entries, the primary. A conflict's
-//! field `other` is the source's row, or ours if replication has `Replaced` it.
+//! the *source* is the one that it replicates from: for ACLs and entries, the primary. With
+//! `-keep=source`, our rows are reset to the source's. With `-keep=copy`, ours are written to the
+//! source, for example after it has lost data. `chosen` lists the rows that the operator selected.
 //!
 //! `choose` selects the rows, and `for_source` and `for_copy` return the commands for each side.
 //! Before that, `-keep=source` must pass `check_users`, and `-keep=copy` must pass `check_links`
@@ -108,16 +109,12 @@ pub fn choose(
     let mut unmatched_names: SortedSet<&String> = names.iter().collect();
     let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
     let is_for_all = has_wildcard || names.is_empty();
-    // The operator is resolving replication conflicts, and `names` lists the rows to resolve. With
-    // `-keep=copy`, the rows of this datacenter (the replica) overwrite those of the datacenter
-    // that it replicates from. An empty list selects all rows, but may be an oversight. So in that
-    // case, extra checks below guard against overwriting data by mistake. The operator can skip
-    // those checks by selecting all rows explicitly, with `*`.
+    // An empty list of names selects all rows, but may be an oversight. So with `-keep=copy`, extra
+    // checks guard against overwriting the source's data by mistake. Selecting all rows explicitly,
+    // with `*`, skips those checks.
     let keeps_unnamed_rows = settlement.keep == Side::Copy && names.is_empty();
-    // Resolving a conflict in the primary's favor must not bring back a token that was revoked
-    // here. So if the operator has asked to resolve all conflicts, the loop below skips such
-    // tokens, and saves an error in this variable. The error is returned only if nothing else is
-    // left to resolve.
+    // The error for a revoked token that was skipped. It is returned only if nothing else is left
+    // to resolve.
     let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
@@ -136,7 +133,7 @@ pub fn choose(
             }
 
             if settlement.keep == Side::Source && awaits_primary(copies, conflict) {
-                let refusal = SettleError::Revoked(label(context, id, conflict));
+                let refusal = SettleError::Revoked(row_label);
                 if is_named {
                     return Err(refusal);
                 }
@@ -146,7 +143,7 @@ pub fn choose(
             let is_deleted_by_source =
                 conflict.kind == ConflictKind::Replaced && context.view.copied_row(id).is_none();
             if keeps_unnamed_rows && is_deleted_by_source {
-                return Err(SettleError::Deleted(label(context, id, conflict)));
+                return Err(SettleError::Deleted(row_label));
             }
             if is_source_unrelated {
                 return Err(SettleError::Unrelated(stream.settings.source.clone()));
@@ -192,12 +189,8 @@ pub fn check_links(
     Ok(())
 }
 
-/// An operator wants to resolve replication conflicts by writing our ACL rows in `chosen` to the
-/// primary datacenter. `grants` holds the policies and roles of one of those rows.
-///
-/// Returns the ones that differ between the two datacenters and are not in `chosen`, each as
-/// `kind/name`. The policies of roles are searched too. The operator must add these to the request,
-/// or the row could grant different permissions in the primary than it does here.
+/// Returns the `kind/name` of the policies and roles in `grants` that differ from the primary's and
+/// are not in `chosen`. The policies of roles are searched too.
 fn unchosen_links(
     context: ServerContext<'_>,
     grants: &[Grant],
@@ -213,10 +206,8 @@ fn unchosen_links(
         let Some(conflict) = context.view.copies().conflict(&linked_id) else {
             continue;
         };
-        // `linked_id` is a policy or role that differs between this datacenter and the primary. We
-        // are listing those that the operator must also write to the primary, along with the rows
-        // in `chosen` that refer to them. Skip this one if it is in `chosen` already. Also skip it
-        // if replication has since overwritten our version with the primary's (`Replaced`).
+        // A `Replaced` policy or role does not differ any more, because replication has overwritten
+        // our version with the primary's.
         if conflict.kind == ConflictKind::Replaced || chosen.contains(&linked_id) {
             continue;
         }
@@ -228,10 +219,8 @@ fn unchosen_links(
     labels
 }
 
-/// The datacenter that we replicate from can lose writes, for example when it is restored from an
-/// old snapshot. An operator can repair it by sending it our versions of the objects listed in
-/// `chosen`. Before that, this function checks that our versions are the best ones available, by
-/// comparing our replication progress with that of `peer`, a third datacenter.
+/// Before our rows in `chosen` are written to the source datacenter, checks that a third
+/// datacenter, `peer`, has not replicated further than we have.
 ///
 /// # Errors
 /// Fails if `peer` has received writes that we have missed, because our versions may then be
@@ -253,25 +242,14 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // An operator wants to send our rows to the datacenter that we replicate from, because that
-        // datacenter has lost writes. Our rows may be outdated if `peer`, a third datacenter, has
-        // received lost writes that we never got.
-        //
         // Each `epoch` is a part of some cluster's log in which `peer` is ahead of us. Skip the
-        // part that we are still replicating. Its writes are not lost, and have just not reached us
-        // yet.
+        // part that we are still replicating, because its writes have just not reached us yet.
         if Some(epoch) == current_epoch {
             continue;
         }
-        // The operator wants to send our rows (`chosen`) to the datacenter that we replicate from.
-        // But a third datacenter, `peer`, has writes that we lack. If those writes may have updated
-        // our rows, refuse, so that the operator does not send outdated rows.
-        //
-        // We assume such an update in two cases:
-        //
-        // - `peer` received the missing writes by replication.
-        // - `peer` made the missing writes itself, and also wrote one of our rows, with no snapshot
-        //   restore or recovery in between. An `Era` is the period between two of those events.
+        // Assume that the writes we missed have updated our rows if `peer` received them by
+        // replication. If `peer` made them itself, assume so only if it also wrote one of our rows
+        // in the same era, with no restore or recovery in between.
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {
@@ -281,10 +259,8 @@ pub fn check_peer(
     Ok(())
 }
 
-/// Returns true if any of the local rows listed in `chosen` was last written during `era`, a period
-/// between two restores or recoveries of one cluster. `chosen` lists the rows whose replication
-/// conflicts an operator wants to resolve. If we have missed later writes of that period, those
-/// rows may be outdated.
+/// Returns true if our version of a row in `chosen` was last written during `era`, a period between
+/// two restores or recoveries of one cluster.
 fn has_row_from_era(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -296,14 +272,12 @@ fn has_row_from_era(
         .any(|row| row.version.changed.era() == era)
 }
 
-/// An operator can resolve replication conflicts by writing our versions of the objects in `chosen`
-/// to `source`, the datacenter that we replicate from. This function checks that doing so would not
-/// undo a newer change.
+/// Checks that writing our rows in `chosen` to the datacenter `source` would not undo a newer
+/// change.
 ///
 /// # Errors
-/// Fails if `source` once received our version of an object by replication, and has changed or
-/// deleted the object since. That can happen if `source` was a secondary before it was promoted to
-/// primary.
+/// Fails if `source` once received our version of a row by replication, and has changed or deleted
+/// the row since. That can happen if `source` was a secondary before it was promoted to primary.
 pub fn check_source(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -314,15 +288,9 @@ pub fn check_source(
         else {
             continue;
         };
-        // The operator wants to overwrite the other datacenter's row with ours. `write` identifies
-        // the write that produced our row. If the other datacenter has received that write and its
-        // row differs all the same, somebody has normally changed the row there since. We refuse to
-        // undo that change.
-        //
-        // Allow the overwrite if both rows name `write` as their last change, because there is then
-        // no later change to undo. Such rows can still differ after a snapshot restore. The restore
-        // merges an ACL token that is in use with the snapshot's version of that token, and does
-        // not record the merge as a write.
+        // If both rows name the same `write` as their last change, there is no later change to
+        // undo. Such rows can still differ, because a snapshot restore merges an ACL token that is
+        // in use with the snapshot's version, and does not record that as a write.
         let has_same_version = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
@@ -339,13 +307,12 @@ pub fn check_source(
     Ok(())
 }
 
-/// An operator wants to resolve replication conflicts by resetting the ACL rows in `chosen` to the
-/// primary datacenter's state. That deletes the policies and roles in `chosen` that the primary
-/// lacks. Checks that no remaining token or role links to one of them. Such a link can only be in a
-/// row that differs from the primary's, or in a local token, which is never replicated.
+/// Checks that no remaining token or role links to a policy or role that `-keep=source` would
+/// delete. Such a link can only be in a row that differs from the primary's, or in a local token,
+/// which is never replicated.
 ///
 /// # Errors
-/// Fails if a row whose conflict stays unresolved links to a policy or role that would be deleted.
+/// Fails if a local token, or a row whose conflict stays unresolved, has such a link.
 pub fn check_users(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,
@@ -417,10 +384,8 @@ fn label(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> String 
     format!("{kind}/{name}")
 }
 
-/// An operator can resolve replication conflicts in this datacenter's favor, for example after the
-/// datacenter that we replicate from has lost data. Returns the commands that write our versions of
-/// the rows to that datacenter. `chosen` lists the rows that the operator has selected. The caller
-/// sends the commands with the operator's token.
+/// Returns the commands that write our versions of the rows in `chosen` to the source datacenter.
+/// The caller sends the commands with the operator's token.
 pub fn for_source(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -444,8 +409,7 @@ pub fn for_source(
     batches(rows).into_iter().map(adopt_command).collect()
 }
 
-/// An operator can resolve replication conflicts by writing this datacenter's rows to the
-/// datacenter that it replicates from. These are the stages of that write, in order.
+/// The stages, in order, in which our rows are written to the source datacenter.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WriteStage {
     DeleteOtherRows,
@@ -453,9 +417,8 @@ enum WriteStage {
     DeleteTokens,
 }
 
-/// Builds one of the commands that resolve replication conflicts in our favor. The command is sent
-/// to the datacenter that we replicate from, and makes its rows match ours. It stores each row in
-/// `batch`, and deletes the ids whose row is `None`.
+/// Builds the command with which the source datacenter stores each row in `batch`, and deletes the
+/// ids whose row is `None`.
 fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
     let mut put = Vec::new();
     let mut delete = Vec::new();
@@ -468,12 +431,8 @@ fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
     command(CopyCommand::Adopt { put, delete })
 }
 
-/// Prepares one of our rows to be written to the primary datacenter, to resolve a replication
-/// conflict in our favor.
-///
-/// The primary would reject a policy or role whose name it already uses for a different one. In
-/// that case, this function adds part of the row's id to its name. Tokens link to the row by id, so
-/// they keep working. Other rows are returned unchanged.
+/// Returns `row`, with part of its id added to its name if it is a policy or role whose name is
+/// taken. The primary would reject such a name. Tokens link to the row by id, so they keep working.
 fn with_free_name(
     context: ServerContext<'_>,
     row: &CopiedRow,
@@ -491,14 +450,12 @@ fn with_free_name(
     if is_name_free {
         return row.clone();
     }
-    // Another policy or role already has this name. Rename ours by adding part of its id, just as
-    // replication does when a local name clashes with a replicated one.
+    // Replication renames a row in the same way when a local name clashes with a replicated one.
     with_kept_name(acl_row)
 }
 
-/// An operator wants to resolve conflicts by writing our version of the configuration entries in
-/// `chosen` to the primary datacenter. Checks that the primary's entries will still be valid
-/// afterwards.
+/// Checks that the primary's configuration entries will still be valid once our versions of those
+/// in `chosen` are written there.
 ///
 /// # Errors
 /// Fails if the primary would refuse an ordinary write of one of those entries.
@@ -506,22 +463,22 @@ pub fn check_entries(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,
 ) -> Result<(), SettleError> {
+    // Build the entries that the primary will have: our version of the chosen ones, and the
+    // primary's version of the rest.
     let mut entries = context.view.entries().clone();
     let mut adopted = Vec::new();
     for (id, conflict) in context.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
-        // We want to validate the configuration entries that the primary will have once the
-        // operator has resolved the replication conflicts. For the entries in `chosen`, the
-        // operator has picked our version. For all others, the primary's version stays.
-        //
-        // `entries` starts as a clone of the entries that are stored here. Each conflict saves the
-        // version that is not stored here in `conflict.other`, so swap that version in if it is the
-        // one that wins. It is our own old version if the conflict's kind is `Replaced`, and the
-        // primary's version otherwise.
+        // `conflict.other` is the version that is not stored here: our old one if replication has
+        // `Replaced` it, and the primary's otherwise. Swap it in if it is the one that wins.
         let is_chosen = chosen.contains(id);
         let is_other_ours = conflict.kind == ConflictKind::Replaced;
-        let takes_other = is_chosen == is_other_ours;
-        if takes_other {
+        let other_wins = if is_chosen {
+            is_other_ours
+        } else {
+            !is_other_ours
+        };
+        if other_wins {
             entries.remove(key);
             if let Some(CopiedRow::Entry(row)) = conflict.other.as_ref().map(|other| &other.row) {
                 entries.put(EntryRow::clone(row));
@@ -556,16 +513,13 @@ pub fn for_copy(
 ) -> Vec<Command> {
     let mut changes = Vec::new();
     for (id, conflict) in chosen_conflicts(context, scope, chosen) {
-        // Leave the conflict unresolved if it is about a login token that we have revoked, but that
-        // the primary has yet to delete. If the operator has chosen to keep the primary's rows,
-        // resolving it would make the revoked token valid again.
+        // Skip a login token that we have revoked, but that the primary has yet to delete. Taking
+        // the primary's row would make the token valid again.
         if awaits_primary(context.view.copies(), conflict) {
             continue;
         }
         match (conflict.kind, keep, &conflict.other) {
-            // In this kind of conflict, replication has already overwritten our row with the other
-            // datacenter's version. So the row needs no change, and only the record of the conflict
-            // is deleted below.
+            // Replication has already overwritten our row, so only the conflict record is deleted.
             (ConflictKind::Replaced, ..) => {}
             (_, Side::Copy, _) => continue,
             (_, Side::Source, None) => changes.push(RowChange::Delete(id.clone())),

@@ -17,10 +17,9 @@ use tribune_state::replication::{Claim, CopyScope, Lineage, RowId};
 
 use crate::ServerContext;
 
-/// A datacenter that announces itself as the new primary proves its authority with hashes of the
-/// secrets of its privileged ACL tokens. This is the maximum number of hashes, which keeps the
-/// announcement small. A receiver needs only one matching hash, so the tokens that are least likely
-/// to match are left out.
+/// The maximum number of token hashes in the announcement of a new primary, which keeps it small. A
+/// receiver needs only one matching hash, so the tokens that are least likely to match are left
+/// out.
 const PROOFS_MAX: usize = 256;
 /// The maximum number of recently deleted tokens that a `FederationStatus` lists.
 ///
@@ -80,19 +79,15 @@ impl FederationStatus {
         }
 
         let mut scopes: Vec<_> = context.owned_scopes().collect();
-        // `scopes` lists the kinds of data that this datacenter uses. A datacenter that has one of
-        // those features turned off reports that as an obstacle to becoming the primary.
-        // `owned_scopes` includes configuration entries only if the mesh is on. But the primary can
-        // store entries while the mesh is off, so list them in that case too.
+        // `owned_scopes` includes configuration entries only if the mesh is on, but the primary can
+        // store entries while it is off. List them then too, so that a datacenter without the mesh
+        // reports an obstacle to becoming the primary.
         if context.is_primary() && context.view.entries().count() > 0 {
             scopes.push(CopyScope::Entries);
         }
         scopes.order();
         scopes.dedup();
 
-        // A kind of data, such as the ACL objects, is in step with the primary if we have
-        // replicated it at least once (`has_learned`), and no row is recorded as differing from the
-        // primary's.
         let is_in_step = |scope: CopyScope| {
             copies.has_learned(&scope) && copies.conflicts(&scope).next().is_none()
         };
@@ -148,21 +143,17 @@ pub(crate) fn related_peers<'a>(
     answered(peers).filter(move |(_, status)| status.is_related_to(context))
 }
 
-/// When a datacenter is promoted to primary, it announces this in a `Claim`, which other
-/// datacenters pass on. Returns the newest claim from `peers` that is neither outdated nor about
+/// Returns the newest announcement of a new primary from `peers` that is neither outdated nor about
 /// another federation, and that we can trust.
 ///
-/// A claim could be forged. We trust one that our current primary has reported. Otherwise, the
-/// claim must prove that its author knows the secret of our replication token, or of a token with
-/// `acl:write`. A genuine author knows such secrets because it has replicated the tokens. The proof
+/// A claim could be forged, so it must either be reported by our current primary, or prove that its
+/// author knows a privileged token's secret. A genuine author has replicated such tokens. The proof
 /// is a hash of the secret together with the claim, so it cannot be copied into another claim.
 pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, status)| {
         let claim = status.claim.as_ref()?;
-        // `claim` announces the last promotion of a datacenter to primary that this peer knows of.
-        // Ignore it if the peer itself regards a different datacenter as the primary
-        // (`status.primary`). An operator has then moved the primary again, by editing
-        // `primary_datacenter`.
+        // Ignore the claim if the peer itself regards a different datacenter as the primary. An
+        // operator has then moved the primary again, by editing `primary_datacenter`.
         if claim.primary != status.primary || !supersedes(context, claim) {
             return None;
         }
@@ -186,17 +177,12 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     if accepted.is_some_and(|accepted| rank(claim) <= rank(accepted)) {
         return false;
     }
-    // `claim` announces a new primary. Accept it if the datacenter that we regard as the primary is
-    // either that new primary, or one of the primaries that it replaces (`claim.former`). Both show
-    // that the announcement concerns our federation.
     if claim.primary == context.primary() || claim.former.contains(context.primary()) {
         return true;
     }
-    // Normally, we accept the announcement of a new primary only if it mentions our current
-    // primary. But suppose that B and C were both promoted to replace the primary A, unaware of
-    // each other. We have accepted B, and `claim` announces C, so it mentions A but not B. Accept
-    // it anyway, so that all datacenters agree on one primary. The check at the top of this
-    // function has already shown that C's announcement takes precedence over B's.
+    // Suppose that B and C were both promoted to replace A, unaware of each other. We have accepted
+    // B, and the higher-ranking `claim` announces C, so it mentions A but not B. Accept it anyway,
+    // so that all datacenters agree on one primary.
     accepted.is_some_and(|accepted| {
         let replaces_same_primary = !accepted.former.is_disjoint(&claim.former);
         accepted.primary == context.primary() && replaces_same_primary
@@ -210,10 +196,8 @@ pub(crate) fn rank(claim: &Claim) -> (u64, &str) {
     (claim.term, &claim.primary)
 }
 
-/// Returns true if `claim`, the announcement of a new primary, comes from a datacenter that knows
-/// the secret of a privileged ACL token. The announcement contains hashes of secrets. We look among
-/// them for the hash of our replication token, or of a stored token with `acl:write` other than the
-/// anonymous token. If ACLs are disabled, no proof is needed.
+/// Returns true if `claim` contains the hash of our replication token, or of a stored token with
+/// `acl:write` other than the anonymous token. If ACLs are disabled, no proof is needed.
 fn proves_a_secret(context: ServerContext<'_>, claim: &Claim) -> bool {
     if !context.settings.has_acl || has_proof(claim, context.settings.replication_token.expose()) {
         return true;
@@ -250,10 +234,9 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     former.insert(context.primary().to_owned());
     former.remove(context.name());
 
-    // The announcement that this datacenter is the new primary includes the accessor id of our
-    // replication token. The old primary usually has no replication token configured, but needs one
-    // to replicate from us. It stores all global tokens, so it can look up the secret of ours by
-    // that id.
+    // Include the accessor id of our replication token. The old primary usually has no replication
+    // token configured, but needs one to replicate from us. It stores all global tokens, so it can
+    // look up the secret by that id.
     let replication_token = context.view.acl().token(&context.token().expose().into());
     let mut claim = Claim {
         term: last_term.saturating_add(1),
@@ -266,13 +249,11 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     claim
 }
 
-/// Adds hashes of ACL token secrets to `claim`, our announcement that we are the new primary. An
-/// outsider would not know those secrets, so the hashes show that the announcement is not forged.
+/// Adds hashes of ACL token secrets to `claim`, to show that it is not forged.
 ///
-/// Each receiving datacenter looks for the hash of a token that it trusts, such as the one with
-/// which it replicates. We do not know which token that is, only that replication needs `acl:read`.
-/// So we hash the global tokens that have `acl:read`, up to a limit of `PROOFS_MAX`. This
-/// datacenter's own replication token is included first.
+/// Each receiver looks for a token that it trusts, such as the one with which it replicates. We
+/// know only that replication needs `acl:read`, so we hash our own replication token and then the
+/// global tokens with `acl:read`, up to `PROOFS_MAX` in all.
 fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
     let mut candidates: Vec<_> = tokens
@@ -282,10 +263,9 @@ fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
                 && allows(context, row, Resource::Acl.read(""))
         })
         .collect();
-    // `claim` announces that we are the new primary. Another datacenter believes it if it finds a
-    // hash of its own replication token there, but only `PROOFS_MAX` hashes fit. So put the tokens
-    // with the templated policy `tribune/replication` first, since they are the most likely ones to
-    // be used for replication. The key is negated because `false` sorts first.
+    // Only `PROOFS_MAX` hashes fit, so put first the tokens that other datacenters most likely
+    // replicate with: those with the templated policy `tribune/replication`. The key is negated
+    // because `false` sorts first.
     candidates.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
     let own_token = context.token();
     let candidate_secrets = candidates.into_iter().map(secret_of);

@@ -20,30 +20,26 @@ use tribune_state::replication::{
     VersionedRow,
 };
 
-/// How the datacenter that we replicate from (the source) relates to the rows that we already have.
-/// For example, it may be the cluster that they came from, or an unrelated one. This decides
-/// whether its writes may overwrite our rows.
+/// How the source datacenter relates to the rows that we already have. This decides whether its
+/// writes may overwrite our rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceRelation {
-    /// The normal case: the datacenter that we replicate from appears to be the right cluster, so
-    /// its new writes may overwrite our rows. We assume this in three situations:
+    /// The normal case: the source appears to be the right cluster, so its new writes may overwrite
+    /// our rows. We assume this in three situations:
     ///
     /// - It shares some history with us. For example, we have replicated from it before, or both of
     ///   us have replicated from the same former primary.
     /// - We are replicating for the first time, so there is no history to compare.
     /// - It already has all our rows, so following it loses nothing.
     Related,
-    /// The datacenter that we replicate from is the same cluster from which our rows came. However,
-    /// the rows were replicated by an older version of Tribune, which kept no write history. So we
-    /// cannot tell which datacenter's version of a row is newer.
+    /// Our rows came from the source datacenter, but were replicated by an older version of
+    /// Tribune, which kept no write history. So we cannot tell which version of a row is newer.
     Unrecorded,
-    /// The datacenter that we replicate from was restored from a snapshot that shares no history
-    /// with our data, such as a snapshot of another cluster. The snapshot's rows may be older than
-    /// ours, so only writes made after the restore may overwrite our rows. Those later writes are
-    /// recognized by carrying this `Era`, an id that changes with each restore.
+    /// The source datacenter was restored from a snapshot that shares no history with our data, and
+    /// whose rows may be older than ours. Only writes made after the restore may overwrite our
+    /// rows. They carry this `Era`, an id that changes with each restore.
     RestoredFromElsewhere(Era),
-    /// The datacenter that this one replicates from has lost its data, or is a different cluster
-    /// than before.
+    /// The source datacenter has lost its data, or is a different cluster than before.
     Foreign,
 }
 
@@ -74,13 +70,12 @@ pub(crate) struct RowPair<'a> {
 /// source datacenter.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Accept the other datacenter's state of the row: overwrite the local row, or delete it. No
+    /// Accept the source datacenter's state of the row: overwrite the local row, or delete it. No
     /// conflict is reported.
     Follow,
-    /// Make the local row match the datacenter that we replicate from, but save the discarded local
-    /// version for an operator to review. This is used when the local version may contain an edit
-    /// worth keeping, yet has to give way, for example because the remote change may revoke a
-    /// permission.
+    /// Follow the source datacenter, but save the discarded local version for an operator to
+    /// review. The local version may contain an edit worth keeping, yet has to give way, for
+    /// example because the source's change may revoke a permission.
     Overrule,
     /// Leave the local row as it is, and record the difference as a conflict for an operator to
     /// resolve.
@@ -97,18 +92,16 @@ pub(crate) struct Comparison<'a> {
     /// This datacenter's bookkeeping for replication. The comparison uses it to look up the tokens
     /// and intentions that were deleted here, so that replication does not bring them back.
     pub copies: &'a CopyTables,
-    /// A version vector of all writes that the local datacenter has seen, whether it made them
-    /// itself or received them from another datacenter. "Copy" refers to the local datacenter.
+    /// The writes that this datacenter has made or replicated.
     pub seen_by_copy: Lineage,
     /// The writes that the source datacenter has made or replicated.
     pub seen_by_source: &'a Lineage,
     /// The intentions that the source datacenter has deleted, except for deletions that this
     /// datacenter has already replicated.
     pub deleted_intentions: SortedSet<&'a IntentionId>,
-    /// True if the datacenter that we replicate from has sent only the rows that changed since our
-    /// last replication request, rather than all rows. Our rows were in sync after that request,
-    /// unless we recorded a conflict for them. So a change to a row without a conflict can be
-    /// applied without further checks.
+    /// True if the source datacenter has sent only the rows that changed since our last request.
+    /// Our rows were in sync after that request unless they have a conflict, so a change to any
+    /// other row needs no further checks.
     pub is_incremental: bool,
 }
 
@@ -131,15 +124,15 @@ impl Comparison<'_> {
     }
 
     /// Returns true if this datacenter has not yet received the write that produced `source_row`,
-    /// the other datacenter's version of a row. That does not mean that the write supersedes our
+    /// the source datacenter's version of a row. That does not mean that the write supersedes our
     /// version, because the two datacenters may have edited the row independently.
     pub fn is_new(&self, id: &RowId, source_row: &VersionedRow) -> bool {
         !self.seen_by_copy.knows(id, source_row.version.changed)
     }
 
-    /// Returns true if we can simply take the row from the datacenter that we replicate from,
-    /// without checking whether that would undo a local edit. This is the usual case: our row was
-    /// in sync, and only the other datacenter has changed it.
+    /// Returns true if we can take the source datacenter's row without checking whether that would
+    /// undo a local edit. This is the usual case: our row was in sync, and only the source has
+    /// changed it.
     fn is_ordinary_change(&self, pair: &RowPair<'_>) -> bool {
         if pair.open_conflict.is_some() {
             return false;
@@ -147,17 +140,14 @@ impl Comparison<'_> {
         if self.is_incremental {
             return true;
         }
-        // We get here when we compare all our rows with those of the datacenter that we replicate
-        // from. `Unrecorded` means that an older version of Tribune replicated our rows, and did
-        // not record which write produced each of them. So there is no way to detect a conflict.
-        // Simply keep following that datacenter, unless doing so would bring back a revoked token.
+        // Conflicts cannot be detected in rows that an older version of Tribune replicated without
+        // a write history. Keep following the source, unless that would bring back a revoked token.
         self.relation == SourceRelation::Unrecorded && !self.copies.was_revoked(pair.id)
     }
 
-    /// Returns true if the datacenter that we replicate from has made or received the write that
-    /// produced our version of the row in `pair`. If its row differs from ours all the same, it has
-    /// normally changed or deleted the row since, and we can follow that change. Returns false if
-    /// we do not have the row.
+    /// Returns true if we have the row, and the source datacenter has seen the write that produced
+    /// our version. If its row differs all the same, it has normally changed or deleted the row
+    /// since.
     fn source_has_seen_version(&self, pair: &RowPair<'_>) -> bool {
         pair.copy
             .is_some_and(|copy| self.seen_by_source.knows(pair.id, copy.version.changed))
@@ -170,17 +160,12 @@ impl Comparison<'_> {
             .is_some_and(|copy| self.seen_by_source.knows(pair.id, copy.version.created))
     }
 
-    /// Returns true if the other datacenter once had our version of the row, and then replaced it
-    /// with `source_row`, for example in an edit. `source_row` is then the successor of our row, so
-    /// we can safely overwrite ours.
+    /// Returns true if the source datacenter once had our version of the row, and then replaced it
+    /// with `source_row`. We can then safely overwrite ours.
     fn supersedes_copy(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // We may overwrite our row if the other datacenter once had our version and then replaced
-        // it. Return false if the row is an ACL token and both sides have the same version number,
-        // because the other datacenter's token is then not a later edit of ours.
-        //
-        // The two tokens can differ all the same. Restoring a snapshot can give a token its old
-        // permissions back without changing its version number. Those permissions may have been
-        // revoked on purpose, so they must not spread by replication.
+        // Two ACL tokens with the same version can differ, because restoring a snapshot can give a
+        // token its old permissions back. Those may have been revoked on purpose, so they must not
+        // spread by replication.
         let is_token = matches!(pair.id, RowId::Acl(AclKind::Token, _));
         let has_same_version = pair
             .copy
@@ -191,12 +176,8 @@ impl Comparison<'_> {
         self.source_has_seen_version(pair) && !is_other_branch(pair.copy, source_row)
     }
 
-    /// Returns true if `write`, which comes from the datacenter that we replicate from, can be
-    /// assumed to be newer than our rows, and may thus replace them.
-    ///
-    /// This is normally true. It is false if an unrelated cluster has taken that datacenter's
-    /// place. It is also false if the write only got there when an unrelated snapshot was restored,
-    /// because the snapshot may be of any age.
+    /// Returns true if the source datacenter's `write` can be assumed to be newer than our rows,
+    /// and may thus replace them. A write from an unrelated cluster or snapshot may be of any age.
     fn trusts(&self, write: EpochIndex) -> bool {
         match self.relation {
             SourceRelation::Related | SourceRelation::Unrecorded => true,
@@ -205,44 +186,30 @@ impl Comparison<'_> {
         }
     }
 
-    /// Decides whether to accept, reject or merge `theirs`, the other datacenter's version of a
-    /// row. `is_later` is true if `theirs` is known to be the successor of our version: the other
-    /// datacenter once had our version, and then replaced it with `theirs`.
+    /// Decides whether to accept, reject or merge `theirs`, the source datacenter's version of a
+    /// row. `is_later` is true if `theirs` is known to be the successor of our version.
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
         let verdict = if !is_later {
             self.for_conflicting_write(pair, theirs)
         } else if self.is_new(pair.id, theirs) {
             Verdict::Follow
         } else {
-            // The datacenter that we replicate from has received our version of the row, but still
-            // holds an old version that we already knew. So it must have had a replication conflict
-            // of its own, and kept the old version. Take that version, so that both datacenters
-            // agree, and save ours in a conflict record for the operator.
+            // The source has seen our version, but holds an old one that we already knew, so it
+            // must have kept that one in a conflict of its own. Take it, so that both datacenters
+            // agree, and save ours for the operator.
             Verdict::Overrule
         };
-        // `theirs` may be a `service-intentions` entry that still contains intentions which were
-        // deleted in this datacenter. Normally we remove those, so that they do not come back.
-        //
-        // But an operator can resolve a reported conflict by editing the entry in the other
-        // datacenter, and may want those intentions back. So leave them in if both of these hold:
-        //
-        // - `is_incremental`: the other datacenter has sent only the rows that just changed. Such a
-        //   row gets here only if it has a reported conflict, so the edit came after the report.
-        // - `!is_later`: the edit was not made on top of our version of the entry.
+        // Intentions that were deleted here normally must not come back, but an operator who
+        // resolves a conflict by editing the source's entry may want them back. In an incremental
+        // reply, a row gets here only if its conflict was already reported. So an edit that is not
+        // based on our version counts as such a resolution.
         let applies_local_deletions = is_later || !self.is_incremental;
         self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
     }
 
-    /// Adjusts `verdict` so that replication does not bring back a deleted `allow` intention.
-    /// Bringing back a `deny` intention cannot grant access, so those are left alone.
-    ///
-    /// `verdict` says whether our `service-intentions` entry or the other datacenter's wins as a
-    /// whole. The winning entry may still contain an intention that one of the two has deleted, so
-    /// this function removes it.
-    ///
-    /// Pass false for `applies_local_deletions` if an operator has written the other datacenter's
-    /// entry to resolve a conflict. The operator's choice of intentions then overrides our earlier
-    /// deletions.
+    /// Removes from the winning `service-intentions` entry the intentions that either datacenter
+    /// has deleted, and returns the adjusted verdict. Those that were deleted here are removed only
+    /// if `applies_local_deletions` is true.
     fn adjust_for_deletions_on_both_sides(
         &self,
         pair: &RowPair<'_>,
@@ -267,13 +234,8 @@ impl Comparison<'_> {
                     &intention_id(source_entry, caller, peer),
                 )
         };
-        // Our `service-intentions` entry differs from the other datacenter's, and `chosen_entry` is
-        // the version that we are about to store. Remove from it the intentions that the other
-        // datacenter has deleted, and then those that we have deleted.
-        //
-        // Both calls leave `deny` intentions in place, because dropping one could grant access.
-        // They also leave an intention that the deleting datacenter has since created again, which
-        // they find in `source_entry` and `copy_entry`.
+        // Both removals leave `deny` intentions in place, because dropping one could grant access.
+        // They also leave an intention that the deleting datacenter has since created again.
         let remaining = chosen_entry
             .and_then(|entry| self.without_source_deletions(entry, Some(source_entry)))
             .and_then(|entry| merge::without_deleted(&entry, copy_entry, &was_deleted_here));
@@ -284,13 +246,12 @@ impl Comparison<'_> {
         }
     }
 
-    /// Decides whether to accept, reject or merge a row from the other datacenter that is not known
-    /// to be a successor of ours. Either we do not have the row, or it might have been written
-    /// without knowledge of our version.
+    /// Decides whether to accept, reject or merge a row from the source datacenter that is not
+    /// known to be a successor of ours. Either we do not have the row, or it might have been
+    /// written without knowledge of our version.
     fn for_conflicting_write(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> Verdict {
-        // The other datacenter's row is not news: we have received that write before. If our row
-        // differs, we have either edited it since, or already decided to reject that write. In both
-        // cases, keep our row.
+        // We have received this write before, and have since either edited the row or decided to
+        // reject the write.
         if !self.is_new(pair.id, source_row) {
             return Verdict::Keep;
         }
@@ -304,45 +265,25 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
-        // Both datacenters may have changed this `service-intentions` entry, so merge it intention
-        // by intention. We cannot tell which side is right, so we play safe. We take one of the
-        // other datacenter's intentions only if it allows less traffic than ours.
-        //
-        // Once we have reported a conflict for the entry, an operator can resolve it by editing the
-        // entry in the other datacenter. So from then on, we apply the edits made there, even those
-        // that allow more traffic. An edit that comes from an unrelated cluster (`!is_trusted`)
-        // does not count as the operator's decision.
         if let Some(source_entry) = intentions_entry(Some(source_row)) {
-            let versions = Versions {
-                copy: intentions_entry(pair.copy),
-                source: Some(source_entry),
-            };
-            let merged = match pair.open_conflict {
-                Some(conflict) if is_trusted => {
-                    merge::with_changes(versions, intentions_entry(conflict.other.as_ref()))
-                }
-                _ => merge::with_denies(versions),
-            };
-            return Verdict::Merge(merged);
+            return Verdict::Merge(merge_intentions(pair, source_entry, is_trusted));
         }
 
-        // The other datacenter's row conflicts with ours, and this kind of row cannot be merged, so
-        // one side must win. `is_trusted` is false if the other row comes from an unrelated cluster
-        // or snapshot. Such a row may be of any age, so ours wins.
+        // This kind of row cannot be merged, so one side must win. A row from an unrelated cluster
+        // or snapshot may be of any age, so it loses.
         if !is_trusted {
             return Verdict::Keep;
         }
-        // The other datacenter has an ACL row that we lack. We keep no complete record of our
-        // deletions, but `may_revive_row` says that we may have deleted this row on purpose. Do not
-        // store it, because that could restore access that was revoked.
+        // Storing an ACL row that we may have deleted on purpose could restore access that was
+        // revoked.
         if is_acl_row(pair.id) && may_revive_row {
             return Verdict::Keep;
         }
         match pair.open_conflict {
             Some(conflict) if only_relabels(conflict, source_row, pair.copy) => Verdict::Keep,
             // A conflict was reported for this row, and the row has since been written again in the
-            // other datacenter. Assume that the operator did so to resolve the conflict, and accept
-            // the new row.
+            // source datacenter. Assume that the operator did so to resolve the conflict, and
+            // accept the new row.
             Some(_) => Verdict::Follow,
             // The source datacenter's change to an ACL row may revoke a permission. Ignoring it
             // would be unsafe, so it overwrites the conflicting local version.
@@ -357,19 +298,13 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
-        // The other datacenter reports that it has deleted a row that we still have. Check whether
-        // we are hearing of that deletion for the first time. If not, the row has survived the
-        // deletion once already, for example because the deletion conflicted with an edit. The code
-        // below then either keeps the row, or treats its removal as a conflict.
+        // If we have seen this deletion before, our row has survived it once already, for example
+        // because the deletion conflicted with an edit.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
-            // The other datacenter has deleted an ACL row that we have. Delete it here too, because
-            // the deletion may be meant to revoke access.
-            //
-            // If the deletion is not news to us, our row has survived it once already. For example,
-            // we may have replicated the row from a third datacenter that decided to keep it.
-            // Somebody may then still want the row, so `Overrule` also saves a backup for the
-            // operator to review.
+            // Delete an ACL row in either case, because the deletion may be meant to revoke access.
+            // Somebody may still want a row that has survived once, such as one that a third
+            // datacenter decided to keep, so `Overrule` saves a backup.
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -385,20 +320,17 @@ impl Comparison<'_> {
         Verdict::Keep
     }
 
-    /// Decides whether to delete a local row that the other datacenter neither has nor reports as
+    /// Decides whether to delete a local row that the source datacenter neither has nor reports as
     /// deleted.
     ///
-    /// The other datacenter may have deleted the row long ago, or may never have had it. To tell
+    /// The source datacenter may have deleted the row long ago, or may never have had it. To tell
     /// which, we check whether its version vector includes the writes to the row. If so, it once
     /// had the row, and must have deleted it.
     fn for_absent_row(&self, pair: &RowPair<'_>) -> Verdict {
         if self.source_has_seen_version(pair) {
-            // The other datacenter once had our version of the row, and does not have the row any
-            // more. So delete the row here too. Both verdicts below do that.
-            //
-            // If we have reported a conflict for the row, an operator has yet to decide whether to
-            // keep the row. `Overrule` therefore saves a backup of it in the conflict record, from
-            // which the operator can bring it back.
+            // The source datacenter once had our version of the row, so it must have deleted it. If
+            // an operator has yet to decide a conflict for the row, `Overrule` saves a backup from
+            // which it can be brought back.
             return if pair.open_conflict.is_some() {
                 Verdict::Overrule
             } else {
@@ -406,17 +338,15 @@ impl Comparison<'_> {
             };
         }
 
-        // The other datacenter once had this ACL row and does not have it any more, so the row was
-        // deleted there. Our row has an edit that the other datacenter never received. Delete the
+        // The source datacenter has deleted this ACL row without seeing our latest edit. Delete the
         // row anyway, because the deletion may be meant to revoke access.
         if is_acl_row(pair.id) && self.source_has_seen_creation(pair) {
             return Verdict::Overrule;
         }
 
-        // The other datacenter had this row when we recorded a conflict for it, but lacks it now.
-        // It has either deleted the row, or lost it by restoring an older snapshot. To tell which,
-        // look in that datacenter's record of the writes that it has seen (`seen_by_source`). After
-        // a deletion, the row's last write is still listed there. After a restore, it is not.
+        // If the source datacenter had this row when we recorded a conflict, it has since either
+        // deleted the row or lost it by restoring an older snapshot. Only after a deletion is the
+        // row's last write still in `seen_by_source`.
         let has_deleted_conflicting_row = previous_source_row(pair)
             .is_some_and(|row| self.seen_by_source.knows(pair.id, row.version.changed));
         if has_deleted_conflicting_row {
@@ -425,17 +355,12 @@ impl Comparison<'_> {
         Verdict::Keep
     }
 
-    /// Decides what to do with a row that was edited in this datacenter, while the datacenter that
-    /// we replicate from deleted it. Most rows are either kept or deleted as a whole. For a
-    /// `service-intentions` entry, the decision is made for each intention.
+    /// Decides what to do with a row that was edited here while the source datacenter deleted it.
+    /// Most rows are kept or deleted as a whole, but a `service-intentions` entry is decided for
+    /// each intention.
     fn for_conflicting_deletion(&self, pair: &RowPair<'_>) -> Verdict {
-        // The datacenter that we replicate from has deleted this row, but our version has changes
-        // that it never received. Normally we keep our changes and report a conflict.
-        //
         // If a conflict was already reported, assume that the operator deleted the row to resolve
-        // it, and apply the deletion here too. Do not assume that if that datacenter has lost its
-        // data or is a different cluster (`Foreign`), since the row may then be missing by
-        // accident.
+        // it. A `Foreign` source, however, may lack the row by accident.
         let is_operator_decision =
             pair.open_conflict.is_some() && self.relation != SourceRelation::Foreign;
 
@@ -462,15 +387,14 @@ impl Comparison<'_> {
     }
 
     /// Returns true if the row is missing in this datacenter, and we may have deleted it on
-    /// purpose. The caller then avoids recreating the row from `source_row`, the other datacenter's
-    /// version.
+    /// purpose. The caller then avoids recreating the row from `source_row`, the source
+    /// datacenter's version.
     ///
     /// We keep no complete record of our deletions, so this is an inference. For example, if we
     /// have received the write that created the row, we probably had the row once.
     fn may_have_deleted(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // Return false for a KV entry, so that the caller replicates a key that we lack even if we
-        // may have deleted it. Unlike an ACL row or a configuration entry, a key that comes back
-        // cannot restore access that was revoked.
+        // A KV entry is replicated even if we may have deleted it. Unlike an ACL row or a
+        // configuration entry, a key that comes back cannot restore access that was revoked.
         if pair.copy.is_some() || matches!(pair.id, RowId::Key(_)) {
             return false;
         }
@@ -480,8 +404,8 @@ impl Comparison<'_> {
             || !self.trusts(created)
     }
 
-    /// Returns true if this datacenter has deleted `intention`, and the other datacenter may not
-    /// have applied that deletion. `source_row` is the other datacenter's version of the
+    /// Returns true if this datacenter has deleted `intention`, and the source datacenter may not
+    /// have applied that deletion. `source_row` is the source datacenter's version of the
     /// `service-intentions` entry to which the intention belongs.
     fn source_missed_deletion(
         &self,
@@ -489,13 +413,9 @@ impl Comparison<'_> {
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
-        // We may have deleted `intention`, and must find out whether the other datacenter has
-        // missed that deletion. Normally, we check whether the deletion is in that datacenter's
-        // record of the writes that it has received (`seen_by_source`).
-        //
-        // But that record also lists writes that the datacenter has rejected, to keep a conflicting
-        // edit of its own. `is_other_branch` returns true if it may have rejected a write to
-        // `source_row`. The record then proves nothing, so count the deletion as missed.
+        // `seen_by_source` also lists writes that the source datacenter has rejected, to keep an
+        // edit of its own. If it may have rejected a write to this row, count our deletion as
+        // missed.
         if is_other_branch(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {
@@ -504,13 +424,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// We have a `service-intentions` entry that the datacenter we replicate from lacks. `verdict`
-    /// may keep some or all of our entry, for example because it has edits that the other
-    /// datacenter never received.
-    ///
-    /// The other datacenter may once have had the entry, and it reports which intentions it has
-    /// deleted. This function removes those intentions from what we keep, and returns the adjusted
-    /// verdict. It never removes a `deny` intention, because that could grant access.
+    /// If `verdict` keeps some of a `service-intentions` entry that the source datacenter lacks,
+    /// removes the intentions that the source reports as deleted, and returns the adjusted verdict.
     fn adjust_for_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
@@ -525,9 +440,9 @@ impl Comparison<'_> {
         }
     }
 
-    /// Returns `entry` without the intentions that were deleted in the datacenter that we replicate
-    /// from. A `deny` intention stays, because removing it could grant access. An intention also
-    /// stays if that datacenter has created it again.
+    /// Returns `entry` without the intentions that the source datacenter has deleted. A `deny`
+    /// intention stays, because removing it could grant access. So does one that the source has
+    /// created again.
     fn without_source_deletions(
         &self,
         entry: &EntryRow,
@@ -537,6 +452,28 @@ impl Comparison<'_> {
             self.deleted_intentions
                 .contains(&intention_id(entry, caller, peer))
         })
+    }
+}
+
+/// Merges a `service-intentions` entry that both datacenters may have changed. To be safe, an
+/// intention of the source is taken only if it allows less traffic than ours.
+///
+/// Once a conflict is reported, an edit from a trusted source counts as the operator's decision,
+/// and is applied even if it allows more traffic.
+fn merge_intentions(
+    pair: &RowPair<'_>,
+    source_entry: &EntryRow,
+    is_trusted: bool,
+) -> Option<EntryRow> {
+    let versions = Versions {
+        copy: intentions_entry(pair.copy),
+        source: Some(source_entry),
+    };
+    match pair.open_conflict {
+        Some(conflict) if is_trusted => {
+            merge::with_changes(versions, intentions_entry(conflict.other.as_ref()))
+        }
+        _ => merge::with_denies(versions),
     }
 }
 
@@ -560,13 +497,9 @@ fn previous_source_row<'a>(pair: &RowPair<'a>) -> Option<&'a VersionedRow> {
     pair.open_conflict?.other.as_ref()
 }
 
-/// When an ACL row differs between two datacenters, we report a `conflict`. An operator can resolve
-/// it by writing the desired content in the datacenter that we replicate from, so we normally
-/// accept the next version from there (`source_row`). But an operator who merely renames the row
-/// has not chosen between the two sets of permissions.
-///
-/// Returns true in that case: `source_row` changes only the name or the description of the version
-/// saved in `conflict`, and its permissions still differ from those of our version, `copy`.
+/// Returns true if `source_row` changes only the name or description of the ACL row saved in
+/// `conflict`, and its permissions still differ from ours (`copy`). Such an edit does not resolve
+/// the conflict, because the operator has not chosen between the two sets of permissions.
 fn only_relabels(
     conflict: &Conflict,
     source_row: &VersionedRow,
@@ -595,7 +528,7 @@ fn has_same_details(row: &AclRow, other: &AclRow) -> bool {
     with_other_details.has_content_of(row)
 }
 
-/// Returns true if the other datacenter may have received our writes to this row, but kept its own
+/// Returns true if the source datacenter may have received our writes to this row, but kept its own
 /// conflicting row, `source_row`. Its version vector cannot show this, because the vector lists all
 /// received writes, whether they were applied or not.
 ///

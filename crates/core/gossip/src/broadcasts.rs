@@ -14,6 +14,10 @@ use tribune_sorted::SortedMap;
 use crate::member::NodeName;
 use crate::wire::packet::PART_BYTES;
 
+/// The maximum number of queued intents, events and queries. Liveness messages need no such limit,
+/// because there is at most one per node.
+const OTHERS_MAX: usize = 4096;
+
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
     queue: SortedMap<Position, Broadcast>,
@@ -90,10 +94,8 @@ impl Broadcasts {
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
         let other_count = self.queue.len() - self.subjects.len();
         if other_count >= OTHERS_MAX {
-            // Make room by dropping the join, leave, event or query message that would be sent
-            // last. The queue is sorted in sending order, but its very last messages have the topic
-            // `OldLiveness`. Those are low-priority alive messages, which do not count towards this
-            // limit, so search before them.
+            // Drop the intent, event or query that would be sent last. `OldLiveness` messages sort
+            // after it, but do not count towards this limit.
             let lowest_priority = self
                 .queue
                 .last_where(|position| position.topic < Topic::OldLiveness);
@@ -153,10 +155,9 @@ impl Broadcasts {
                 selected.push(position);
                 search_from = Bound::Excluded(position);
             } else {
-                // This message is too long for the space left in the packet, so skip ahead to one
-                // that fits. Among messages with the same topic and send count, the queue has
-                // longer ones first, and then newer ones. `first_that_fits` therefore sorts just
-                // before the first of them that has at most `bytes_max` bytes.
+                // Skip ahead to a message that fits. With the same topic and send count, longer and
+                // then newer messages sort first, so this key comes just before the first one of at
+                // most `bytes_max` bytes.
                 let first_that_fits = Position {
                     bytes: Reverse(bytes_max),
                     id: Reverse(u64::MAX),
@@ -207,10 +208,6 @@ impl Broadcasts {
         Some(broadcast)
     }
 }
-
-/// The maximum number of queued intents, events and queries. Liveness messages need no such limit,
-/// because there is at most one per node.
-const OTHERS_MAX: usize = 4096;
 
 #[cfg(test)]
 mod tests {

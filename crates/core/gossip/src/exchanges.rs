@@ -3,6 +3,8 @@
 //! whole state and merge it. That happens at a join, and regularly with a random partner. Probes
 //! use TCP too, in case UDP is blocked.
 //!
+//! `open` sends a request, the partner handles it in `on_request`, and `on_reply` gets the outcome.
+//!
 //! A partner's claim that a node has failed counts only as a suspicion, so that the node can refute
 //! it. An incarnation is the counter that a node raises to refute such claims. A namesake is a node
 //! with the same name as another.
@@ -24,6 +26,22 @@ use crate::wire::message::{Accusation, Ping};
 use crate::wire::serf::SerfState;
 use crate::wire::stream::{NodeState, PushPull, State as Liveness, StreamMessage};
 use crate::{liveness, members, messages, probes};
+
+/// The delay between a join and the next push/pull exchange. When many nodes join at once, one of
+/// them may miss the broadcast about another. The exchange fills such gaps, so it should follow
+/// soon.
+const COMPARE_AFTER_JOIN: Duration = Duration::from_secs(2);
+/// The maximum number of addresses that one join contacts. They are all contacted at once, and each
+/// sends back a whole member list, so this limits the memory that a join needs.
+const JOIN_ADDRESSES_MAX: usize = 64;
+/// The maximum size of the node list in a push/pull message. Together with the serf state, which
+/// takes at most 5 MiB, it stays below the message limit of 20 MiB.
+const NODES_BYTES_MAX: usize = 14 << 20;
+/// The size of an encoded node, not counting its name and its tags.
+const NODE_BYTES: usize = 90;
+/// The maximum number of checks for a duplicate node name at a time. It is low because each check
+/// holds a connection open, and can at most lead to a warning.
+const CONFLICT_CHECKS_MAX: usize = 4;
 
 /// Contacts nodes in order to join their pool. Every address is tried, up to
 /// [`JOIN_ADDRESSES_MAX`], because the nodes may be in different partitions of the pool.
@@ -99,8 +117,7 @@ pub(crate) fn check_conflict(state: &mut State, conflict: Conflict) {
     }
 }
 
-/// Returns the name conflicts that this node is still checking. When two addresses claim one node
-/// name, this node pings them to find out whether a node is really running at both.
+/// Returns the name conflicts whose addresses this node is still pinging.
 fn open_conflicts(state: &State) -> impl Iterator<Item = &Conflict> {
     state
         .exchanges
@@ -177,10 +194,8 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
     let result = reply.and_then(|bytes| read_reply(state, &purpose, bytes));
     match purpose {
         Purpose::Join(id, address) => on_join_reply(state, id, address, result),
-        // We have pinged an address to find out whether a node with a disputed name is running
-        // there. The ping included that name, and a node does not acknowledge a ping for another
-        // name. So any successful reply shows that a node with the disputed name is running at that
-        // address.
+        // A node does not acknowledge a ping for another name. So a successful reply shows that a
+        // node with the disputed name is running at the pinged address.
         Purpose::CheckConflict(conflict, from) if result.is_ok() => {
             on_namesake_answer(state, from, conflict);
         }
@@ -325,11 +340,11 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
     }
     let reply = encode_own_state(state, request.is_join);
     merge(state, request, Topic::Liveness)?;
-    // Another node has sent us its member list. We count as having joined the pool only if that
-    // list has more nodes than just the sender. A sender that knows nobody else has probably just
-    // started, and may be joining other nodes at this moment. As long as we have not joined, a UDP
-    // packet from it normally makes us ask for its member list again.
-    if request.nodes.len() > 1 && partner_of(state, request).is_some() {
+    // A sender that lists only itself has probably just started, and may be joining other nodes
+    // right now. So we do not count as joined yet, and a UDP packet from it normally makes us ask
+    // for its member list again.
+    let sender_knows_others = request.nodes.len() > 1;
+    if sender_knows_others && partner_of(state, request).is_some() {
         mark_joined(state);
     }
     Ok(reply)
@@ -347,8 +362,8 @@ fn encode_own_state(state: &State, is_join: bool) -> Vec<u8> {
         node: state.local.describe(),
         state: own_liveness,
     };
-    // In a large pool, not all nodes fit into the push/pull message. `in_order` starts at the node
-    // that we will probe next, which keeps changing. So each message leaves out different nodes.
+    // `in_order` starts at the node that we will probe next, so messages that are too full leave
+    // out different nodes.
     let others = state.nodes.in_order().map(|(_, node)| NodeState {
         node: node.describe(),
         state: node.state,
@@ -397,8 +412,7 @@ fn is_present(reported: Liveness) -> bool {
     matches!(reported, Liveness::Alive | Liveness::Suspect)
 }
 
-/// A join merges the member lists of two nodes. This error says why it was refused: a node in the
-/// other list conflicts with a node that we already know.
+/// Why a join was refused: a node in the other member list conflicts with one that we already know.
 #[derive(Debug, thiserror::Error)]
 enum JoinConflict {
     #[error("{name} has {tag}={value}, and {own_name} has {own_value}")]
@@ -565,32 +579,28 @@ fn partner_of(state: &State, sent: &PushPull<'_>) -> Option<NodeName> {
 }
 
 /// Merges the member list from a push/pull message into this node's state. News of live nodes is
-/// broadcast under the topic `priority`, which determines how early and how often it is sent.
+/// broadcast under `topic`, which determines how early and how often it is sent.
 ///
 /// For the reply to our own request, pass `Topic::OldLiveness`, a low priority. The replying node
 /// has probably spread that news already.
-fn merge(state: &mut State, other: &PushPull<'_>, priority: Topic) -> Result<(), WireError> {
+fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), WireError> {
     let user_state = match other.user_state {
         // A node that runs memberlist without serf sends no user state.
         [] => SerfState::default(),
         bytes => SerfState::decode(bytes)?,
     };
     let own_name = state.local.name.clone();
-    for NodeState {
-        node,
-        state: reported,
-    } in &other.nodes
-    {
+    for entry in &other.nodes {
+        let node = &entry.node;
         let accusation = |from| Accusation {
             incarnation: node.incarnation,
             node: node.node,
             from,
         };
-        match reported {
-            Liveness::Alive => liveness::on_alive(state, node, priority),
-            // In memberlist's protocol, a node leaves by sending a dead message about itself. Act
-            // as if we had received that message, so that the node is marked as left rather than
-            // failed.
+        match entry.state {
+            Liveness::Alive => liveness::on_alive(state, node, topic),
+            // In memberlist's protocol, a dead message from the node itself means that it has left,
+            // rather than failed.
             Liveness::Left => liveness::on_dead(state, &accusation(node.node)),
             // The sender considers the listed node suspect or dead, but that node may still be
             // reachable from here. So it is only suspected, which gives it a chance to refute the
@@ -631,20 +641,3 @@ pub(crate) fn first_push_pull(state: &mut State) -> Duration {
     let delay_ms = random_below(&mut state.rng, interval_ms);
     Duration::from_millis(u64::try_from(delay_ms).unwrap_or(u64::MAX))
 }
-
-/// The delay between a join and the next push/pull exchange. When many nodes join at once, one of
-/// them may miss the broadcast about another. The exchange fills such gaps, so it should follow
-/// soon.
-const COMPARE_AFTER_JOIN: Duration = Duration::from_secs(2);
-/// The maximum number of addresses that one join contacts. They are all contacted at once, and each
-/// sends back a whole member list, so this limits the memory that a join needs.
-const JOIN_ADDRESSES_MAX: usize = 64;
-/// The maximum size of the node list in a push/pull message. Together with the serf state, which
-/// takes at most 5 MiB, it stays below the message limit of 20 MiB.
-const NODES_BYTES_MAX: usize = 14 << 20;
-/// The size of an encoded node, not counting its name and its tags.
-const NODE_BYTES: usize = 90;
-/// When two addresses claim the same node name, we ping both over TCP to see whether two nodes are
-/// really running. This is the maximum number of such checks at a time. It is low because each
-/// check holds a connection open, and can at most lead to a warning.
-const CONFLICT_CHECKS_MAX: usize = 4;

@@ -24,6 +24,21 @@ use crate::wire::message::{Accusation, Alive, Message};
 use crate::wire::stream::{NODES_MAX, State as NodeState};
 use crate::{exchanges, members, probes};
 
+/// The sender's name in a dead message with which a server only pretends to have failed. A server
+/// does that during a migration back to Consul, because Consul's agents stop using a server only
+/// when it fails (see `leave::urgent`). Tribune's agents recognize this name and ignore the
+/// message.
+pub(crate) const ABSENCE: &str = "tribune:absence";
+/// The incarnation number that no node may have.
+const INVALID_INCARNATION: u32 = 0;
+/// How many times a suspect is probed just before it is declared dead. One probe is not enough,
+/// because either the ping or its ack can be lost.
+const FINAL_PROBES: u32 = 2;
+/// If a node announces a name that is in use at another address, the announcement is kept this
+/// long, in case the name becomes free. This is two push/pull intervals, within which a running
+/// node repeats its announcement.
+const NAME_CLAIM_AGE_MAX: Duration = Duration::from_secs(60);
+
 /// Handles the claim that a node is alive. If the claim is new, it is rebroadcast. `topic` sets the
 /// priority of that broadcast, which is low if the pool probably knows the claim already.
 pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
@@ -40,7 +55,7 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
         // An unknown node needs a valid incarnation, and room in the pool.
         None => {
             let pool_size_with_self = state.nodes.len() + 1;
-            alive.incarnation == 0 || pool_size_with_self >= NODES_MAX
+            alive.incarnation == INVALID_INCARNATION || pool_size_with_self >= NODES_MAX
         }
         Some(node) if node.description.address == alive.address => {
             !is_later(alive.incarnation, node.incarnation)
@@ -105,9 +120,8 @@ fn on_new_address(state: &mut State, alive: &Alive<'_>) {
         message,
     }));
     if let Some(suspicion) = &mut node.suspicion {
-        // We already suspect this node, and it has now announced a different address. Members that
-        // have accepted the new address have stopped probing the old one, so they will never
-        // confirm our suspicion. Do not wait for confirmations, and use the shortest timeout.
+        // Members that have accepted the new address have stopped probing the old one, so they will
+        // never confirm our suspicion. Use the shortest timeout.
         suspicion.expect_no_confirmation();
         schedule_suspicion(state, alive.node);
     }
@@ -157,9 +171,8 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
         }
     } else {
         let mut suspicion = Suspicion::new(state.now, accusation.from, pool_size, &state.timing);
-        // The suspected node has announced that it has moved to a new address. Members that have
-        // switched to the new address have stopped probing the old one, so they will never confirm
-        // our suspicion. Do not wait for confirmations, and use the shortest timeout.
+        // If the suspect has announced a new address, members that have switched to it will never
+        // confirm our suspicion of the old one.
         if node.name_claim.is_some() {
             suspicion.expect_no_confirmation();
         }
@@ -217,16 +230,13 @@ fn count_witnesses(state: &State, suspect_name: &str, suspicion: &Suspicion) -> 
 }
 
 /// Recomputes when each suspected node is declared dead, after the number of live nodes has
-/// changed. A suspicion's timeout shrinks as other nodes confirm it. In a small pool, there may be
-/// too few live nodes to send the usual number of confirmations, so the timeout also depends on
-/// their number.
+/// changed. In a small pool, a suspicion's timeout depends on how many nodes could confirm it.
 fn reschedule_suspicions(state: &mut State) {
     if !state.timers.has_suspicion() {
         return;
     }
-    // The deadline of a suspicion depends on how many live nodes could confirm it. But a suspicion
-    // always needs fewer than `suspicion_mult` confirmations. With more live nodes than that, there
-    // are enough for every suspicion, so no deadline has to be recomputed.
+    // A suspicion needs fewer than `suspicion_mult` confirmations. With more live nodes than that,
+    // there are enough for every suspicion, so no deadline changes.
     let small_pool_max = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
     let alive = state.nodes.iter().filter(|(_, node)| is_alive(node));
     // `take` avoids counting all the nodes of a large pool.
@@ -277,11 +287,9 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
         .is_some_and(|suspicion| suspicion.has_other_accuser(&from));
     on_dead(state, &accusation);
     if !is_confirmed && state.nodes.get(name).is_some_and(Node::is_gone) {
-        // We have just marked the node as dead in our own list, because it does not answer us. But
-        // no other node has confirmed the suspicion, so the fault may lie with our own network.
-        // Tell the others only that we suspect the node, which gives it time to refute that. The
-        // queue holds one message per node, so this replaces the dead message that `on_dead` has
-        // just queued.
+        // No other node has confirmed the suspicion, so the fault may lie with our own network.
+        // Tell the others only that we suspect the node, which gives it time to refute that. This
+        // replaces the dead message that `on_dead` has just queued.
         spread(state, &Message::Suspect(accusation));
     }
 }
@@ -302,12 +310,11 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     }
 
     let has_left = accusation.from == accusation.node;
+    // A leave is believed at once only from an unsuspected node with the incarnation that we know.
     let is_doubtful = accusation.incarnation != node.incarnation || node.suspicion.is_some();
     if has_left && is_doubtful {
-        // The message says that the node has left. But it identifies the node only by name, so it
-        // might come from a different node with the same name. We believe it at once only if it has
-        // the incarnation that we know and the node was in good health. Here that is not so. Only
-        // suspect the node, so that it can refute the message if it is still running.
+        // The message may come from a different node with the same name. Only suspect the known
+        // node, so that it can refute the message if it is still running.
         let from = state.local.name.clone();
         let suspicion = Accusation {
             from: &from,
@@ -353,17 +360,14 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
     }
     let is_already_refuted = is_later(state.local.incarnation, accusation.incarnation);
     if is_already_refuted {
-        // Another node claims that this node is suspect or dead, but uses an old incarnation
-        // number. So we have already refuted the claim, and the sender has missed our alive
-        // message. Broadcast that message again.
+        // The accuser has missed the alive message with which we refuted this claim, so broadcast
+        // it again.
         return announce(state);
     }
-    // If another node says that we are suspect or dead, we have probably been too slow to answer
-    // its probes, so record that. Skip this if the message names us as its sender. We must then
-    // have sent it ourselves before a restart, for example when leaving the pool.
+    // An accusation from another node suggests that we are slow, so raise our awareness score,
+    // which gives our own probes more time. One in our own name dates from before a restart, for
+    // example from leaving the pool.
     if *accusation.from != *state.local.name {
-        // This node was accused, so it may be slow. Raise its Lifeguard awareness score, which
-        // gives its own probes more time.
         state.change_awareness(1);
         state.notice(Notice::Accused {
             by: accusation.from.into(),
@@ -419,16 +423,3 @@ fn is_valid(alive: &Alive<'_>) -> bool {
 pub(crate) fn is_alive(node: &Node) -> bool {
     node.state == NodeState::Alive
 }
-
-/// The sender's name in a dead message with which a server only pretends to have failed. A server
-/// does that during a migration back to Consul, because Consul's agents stop using a server only
-/// when it fails (see `leave::urgent`). Tribune's agents recognize this name and ignore the
-/// message.
-pub(crate) const ABSENCE: &str = "tribune:absence";
-/// How many times a suspect is probed just before it is declared dead. One probe is not enough,
-/// because either the ping or its ack can be lost.
-const FINAL_PROBES: u32 = 2;
-/// If a node announces a name that is in use at another address, the announcement is kept this
-/// long, in case the name becomes free. This is two push/pull intervals, within which a running
-/// node repeats its announcement.
-const NAME_CLAIM_AGE_MAX: Duration = Duration::from_secs(60);

@@ -25,6 +25,46 @@ use crate::wire::WireError;
 use crate::wire::serf::{JoinIntent, LamportTime, LeaveIntent, SerfState};
 use crate::wire::stream::NODES_MAX;
 
+/// How often a node that has lost all other members tries to reconnect to them.
+const CUT_OFF_INTERVAL: Duration = Duration::from_secs(1);
+/// For this long after losing all other members, a node tries to reconnect every `CUT_OFF_INTERVAL`
+/// instead of at the configured interval.
+const CUT_OFF_TIME_MAX: Duration = Duration::from_secs(60);
+/// How many attempts the whole pool makes, on average, to reconnect to each failed member in one
+/// reconnect interval. Each node decides at random whether to try, so with an average of only one,
+/// many intervals would pass without any attempt. That would delay a restarted node that knows no
+/// addresses and has to wait to be contacted.
+const RECONNECTS_PER_INTERVAL: usize = 4;
+/// How often the members that failed or left long ago are removed from the member list.
+pub(crate) const REAP_INTERVAL: Duration = Duration::from_secs(15);
+/// How long an intent about an unknown node is kept. The limit is generous, because a node normally
+/// becomes known within a few seconds of the first intent about it.
+const EARLY_INTENT_AGE_MAX: Duration = Duration::from_secs(300);
+const EARLY_INTENTS_MAX: usize = 4096;
+/// The maximum size of the member lists in serf's part of a push/pull message.
+const NAMES_BYTES_MAX: usize = 5 << 20;
+/// The bytes that each member takes in a push/pull message besides its name: a length prefix and a
+/// Lamport time.
+const MEMBER_OVERHEAD_BYTES: usize = 12;
+/// The size limit of the member list. It holds the largest possible pool, plus as many members
+/// again that have failed or left in recent days.
+const LISTED_MAX: usize = 2 * NODES_MAX;
+
+/// An event or query is ignored if its Lamport time is more than this far behind the clock. Agents
+/// built on serf remember the same range.
+const AGE_MAX: u64 = 512;
+
+/// The maximum number of events, and of queries, that a node remembers having seen.
+const RECENT_MESSAGES_MAX: usize = 4096;
+
+/// How far a received Lamport time may be ahead of the local clock. A real pool would need
+/// centuries to send this many messages.
+const AHEAD_MAX: u64 = 1 << 32;
+
+/// The step from one leave intent's Lamport time to the next. Leave intents have odd times and
+/// join intents even ones, so adding 1 would give the time of a join.
+const LEAVE_TIME_STEP: LamportTime = 2;
+
 /// The Lamport time of a member about which no intent is known. Every intent is later.
 const NO_INTENT_TIME: LamportTime = 0;
 
@@ -262,41 +302,40 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
         description: node.description.clone(),
         status: MemberStatus::Alive,
     };
-    let event = match state.members.listed.get_mut(name) {
-        Some(listed) => {
-            let was_gone = state.members.gone_at.remove(name).is_some();
-            if !was_gone {
-                // The member was already listed as running, so this alive message only updates
-                // details such as its tags. Keep its status, or a member that is leaving would be
-                // shown as alive again.
-                member.status = listed.member.status;
-                if listed.member == member {
-                    return;
-                }
-            }
-            listed.member = member.clone();
-            listed.is_recalled = false;
-            if was_gone {
-                MemberEvent::Joined
-            } else {
-                MemberEvent::Updated
-            }
-        }
-        None => {
-            let intent = state.members.early_intents.remove(name);
-            if intent.is_some_and(|intent| intent.is_leaving) {
-                member.status = MemberStatus::Leaving;
-            }
-            let time = intent.map_or(NO_INTENT_TIME, |intent| intent.time);
-            evict_if_full(state);
-            state
-                .members
-                .listed
-                .insert(name.clone(), ListedMember::new(member.clone(), time));
-            MemberEvent::Joined
-        }
+    let Some(listed) = state.members.listed.get_mut(name) else {
+        return add_new_member(state, name, member);
     };
+
+    let was_gone = state.members.gone_at.remove(name).is_some();
+    let event = if was_gone {
+        MemberEvent::Joined
+    } else {
+        // This alive message only updates details such as tags. Keep the status, or a member that
+        // is leaving would be shown as alive again.
+        member.status = listed.member.status;
+        if listed.member == member {
+            return;
+        }
+        MemberEvent::Updated
+    };
+    listed.member = member.clone();
+    listed.is_recalled = false;
     state.effects.push(Effect::Member(event, member));
+}
+
+/// Lists a member for the first time, and applies the intent about it that arrived early, if any.
+fn add_new_member(state: &mut State, name: &NodeName, mut member: Member) {
+    let intent = state.members.early_intents.remove(name);
+    if intent.is_some_and(|intent| intent.is_leaving) {
+        member.status = MemberStatus::Leaving;
+    }
+    let time = intent.map_or(NO_INTENT_TIME, |intent| intent.time);
+    evict_if_full(state);
+    let listed = ListedMember::new(member.clone(), time);
+    state.members.listed.insert(name.clone(), listed);
+    state
+        .effects
+        .push(Effect::Member(MemberEvent::Joined, member));
 }
 
 /// Adds a member that this node knew before it restarted back to the member list, unless it is
@@ -408,15 +447,12 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     if time <= listed.status_time {
         return false;
     }
-    // Keep this `if` below the comparison of Lamport times. Gossip brings our own join messages
-    // back to us, and the comparison discards them. If they reached this `if`, we would answer each
-    // one by broadcasting another, without end.
+    // Keep this check below the comparison of Lamport times, which discards our own join intents
+    // when gossip brings them back. Otherwise we would answer each one with another, without end.
     if *intent.node == *state.local.name && state.local.stage.is_member() {
-        // This join message is about us, but we did not send it. Another node sends one on our
-        // behalf when it thinks that some members still have us marked as left. Treat that as a
-        // hint, and broadcast a fresh join message of our own instead of passing this one on. Ours
-        // has a later Lamport time, so it also overrides the leave messages that we have seen
-        // since.
+        // Another node has sent this intent on our behalf, because it thinks that some members
+        // still list us as left. Broadcast our own instead, whose later Lamport time also overrides
+        // the leave intents that we have seen since.
         spread_join_intent(state);
         return false;
     }
@@ -463,25 +499,16 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
             continue;
         }
         let is_present = state.nodes.get(node).is_some_and(|node| !node.is_gone());
-        // The sender lists this member as left. Ignore that if our own failure detector still
-        // considers the member present.
-        //
-        // Also ignore it if we have never heard of the member. We would have to save the leave
-        // intent for later, and it would wrongly mark the member as leaving if the member ever came
-        // back.
+        // Do not believe that a member has left while our failure detector considers it present.
+        // Also skip an unknown member, whose saved leave intent would wrongly mark it as leaving if
+        // it ever came back.
         if is_present || !state.members.listed.contains_key(node) {
             continue;
         }
-        // The node with which we are exchanging member lists says that this member has left, so
-        // mark the member as left here too. `time` is the Lamport time that the other node has
-        // stored for the member. Use a later time, because `on_leave_intent` ignores a leave
-        // message that is no newer than the last message about the member.
-        //
-        // Tribune gives odd times to leave messages and even times to join messages, so that the
-        // two never tie. Adding 2 keeps an odd time odd, whereas adding 1 would turn it into the
-        // time of a join.
+        // Use a later time than the sender has stored, because `on_leave_intent` ignores an intent
+        // that is no newer than the last one about the member.
         let intent = LeaveIntent {
-            time: time.saturating_add(2),
+            time: time.saturating_add(LEAVE_TIME_STEP),
             node,
             prune: false,
         };
@@ -584,12 +611,6 @@ pub(crate) fn schedule_reconnect(state: &mut State) {
     state.start_timer(Timer::Reconnect, after);
 }
 
-/// How many attempts the whole pool makes, on average, to reconnect to each failed member in one
-/// reconnect interval. Each node decides at random whether to try, so with an average of only one,
-/// many intervals would pass without any attempt. That would delay a restarted node that knows no
-/// addresses and has to wait to be contacted.
-const RECONNECTS_PER_INTERVAL: usize = 4;
-
 /// Picks a failed member to reconnect to, or returns `None` to skip this interval. Each node skips
 /// more often in a larger pool, so that the number of attempts by all nodes together does not grow
 /// with the pool.
@@ -641,34 +662,3 @@ fn remove_pruned(state: &mut State, name: &str) {
 fn is_gone(member: &Member) -> bool {
     matches!(member.status, MemberStatus::Failed | MemberStatus::Left)
 }
-
-/// How often a node that has lost all other members tries to reconnect to them.
-const CUT_OFF_INTERVAL: Duration = Duration::from_secs(1);
-/// For this long after losing all other members, a node tries to reconnect every `CUT_OFF_INTERVAL`
-/// instead of at the configured interval.
-const CUT_OFF_TIME_MAX: Duration = Duration::from_secs(60);
-/// How often the members that failed or left long ago are removed from the member list.
-pub(crate) const REAP_INTERVAL: Duration = Duration::from_secs(15);
-/// How long an intent about an unknown node is kept. The limit is generous, because a node normally
-/// becomes known within a few seconds of the first intent about it.
-const EARLY_INTENT_AGE_MAX: Duration = Duration::from_secs(300);
-const EARLY_INTENTS_MAX: usize = 4096;
-/// The maximum size of the member lists in serf's part of a push/pull message.
-const NAMES_BYTES_MAX: usize = 5 << 20;
-/// The bytes that each member takes in a push/pull message besides its name: a length prefix and a
-/// Lamport time.
-const MEMBER_OVERHEAD_BYTES: usize = 12;
-/// The size limit of the member list. It holds the largest possible pool, plus as many members
-/// again that have failed or left in recent days.
-const LISTED_MAX: usize = 2 * NODES_MAX;
-
-/// An event or query is ignored if its Lamport time is more than this far behind the clock. Agents
-/// built on serf remember the same range.
-const AGE_MAX: u64 = 512;
-
-/// The maximum number of events, and of queries, that a node remembers having seen.
-const RECENT_MESSAGES_MAX: usize = 4096;
-
-/// How far a received Lamport time may be ahead of the local clock. A real pool would need
-/// centuries to send this many messages.
-const AHEAD_MAX: u64 = 1 << 32;

@@ -22,6 +22,10 @@ use crate::tests::share;
 use crate::wire::message::Alive;
 use crate::wire::stream::State;
 
+/// The maximum number of suspected nodes that are queued to be probed out of turn. If the queue is
+/// full, further suspects wait for their regular turn.
+const URGENT_MAX: usize = 64;
+
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
     by_name: SortedMap<NodeName, Node>,
@@ -33,9 +37,8 @@ pub(crate) struct Nodes {
     next_probe: usize,
     /// The nodes that are probed out of turn, because their liveness is in question.
     urgent: VecDeque<NodeName>,
-    /// True if the previous probe was made out of turn, to check a node whose liveness is in
-    /// question. The next probe then follows the regular order, so that such checks cannot crowd
-    /// out the other nodes.
+    /// True if the previous probe was made out of turn. The next one then follows the regular
+    /// order.
     was_urgent: bool,
     /// The position in `order` of the node that was last considered for gossip.
     gossip_position: usize,
@@ -331,7 +334,3 @@ pub(crate) fn random_below(rng: &mut ChaCha12Rng, end: usize) -> usize {
     let end = u64::try_from(end).unwrap_or(u64::MAX).max(1);
     usize::try_from(rng.next_u64() % end).unwrap_or_default()
 }
-
-/// The maximum number of suspected nodes that are queued to be probed out of turn. If the queue is
-/// full, further suspects wait for their regular turn.
-const URGENT_MAX: usize = 64;

@@ -27,6 +27,12 @@ use crate::wire::serf::LeaveIntent;
 use crate::wire::{WireError, message, packet};
 use crate::{dissemination, exchanges, key_queries, leave, liveness, members, messages, probes};
 
+/// If a deadline is missed by more than this, the pool assumes that the process was paused.
+const LATE_MAX: Duration = Duration::from_millis(100);
+/// If this process stalls for longer than this, the pool emits a `Notice::Paused`. Shorter stalls
+/// are normal on a busy machine.
+const PAUSE_NOTICED: Duration = Duration::from_secs(1);
+
 /// The state machine with which this node takes part in a gossip pool.
 #[derive(Debug)]
 pub struct Pool {
@@ -34,9 +40,8 @@ pub struct Pool {
     /// The amount to subtract from the `now` that is passed to `step`, to get the pool's own time.
     /// The pool's clock starts at zero, and stands still while this process is paused.
     clock_offset: Duration,
-    /// The deadline of the timer that was last postponed. After this process has been stalled, the
-    /// next timer is postponed so that waiting packets are read first. Remembering the deadline
-    /// keeps the same timer from being postponed again.
+    /// The deadline of the timer that was last postponed after a pause of this process. It keeps
+    /// the same timer from being postponed again.
     postponed_deadline: Duration,
 }
 
@@ -235,17 +240,13 @@ impl Pool {
     fn advance_clock(&mut self, now: Duration) {
         let lateness = now.saturating_sub(self.next_deadline());
         if lateness > LATE_MAX {
-            // We were called well after the next timer was due, so this process was probably
-            // paused. Our gossip clock is the real time minus `clock_offset`. Add the delay to that
-            // offset, so that the pause does not count towards any timeout.
+            // This process was probably paused. Keep the pause from counting towards any timeout.
             self.clock_offset += lateness;
             let deadline = self.state.timers.next().unwrap_or_default();
             if deadline > self.postponed_deadline {
-                // After a pause of this process, replies from other nodes may be waiting unread in
-                // the socket. Delay the overdue timer by another `probe_timeout`, so that those
-                // replies are read before it fires. Do this only once per timer. Otherwise, a
-                // constantly overloaded machine would never fire a timer, and never detect a
-                // failure.
+                // Postpone the overdue timer, so that replies waiting in the socket are read first.
+                // Do this only once per timer, or a constantly overloaded machine would never
+                // detect a failure.
                 self.clock_offset += self.state.timing.probe_timeout;
                 self.postponed_deadline = deadline;
             }
@@ -278,8 +279,8 @@ fn on_timer(state: &mut State, timer: Timer) {
                 .coordinates
                 .retain(|name| state.nodes.get(name).is_some());
         }
-        // There is nothing to do here. `Pool::step` calls `leave::advance` after handling any
-        // input, and that function notices that this timer has expired.
+        // `Pool::step` calls `leave::advance` after the timers, which notices that this one has
+        // expired.
         Timer::Leave => {}
         Timer::Absence => urgent::continue_absence(state),
     }
@@ -287,9 +288,8 @@ fn on_timer(state: &mut State, timer: Timer) {
 
 fn on_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) {
     match read_packet(state, from, bytes) {
-        // We have received a valid packet, although we have not joined the pool yet. This typically
-        // happens after we restart, because the other members still know our address. Use the
-        // chance to rejoin, by asking the packet's sender for its member list.
+        // After a restart, the other members still send packets to our address. Use the chance to
+        // rejoin, by asking the sender for its member list.
         Ok(()) if exchanges::needs_pool(state) => exchanges::reconnect(state, from),
         Ok(()) => {}
         Err(error) => state.notice(Notice::Refused { from, error }),
@@ -354,9 +354,3 @@ fn set_tags(state: &mut State, tags: Tags) {
         urgent::replace_tags(state, tags);
     }
 }
-
-/// If a deadline is missed by more than this, the pool assumes that the process was paused.
-const LATE_MAX: Duration = Duration::from_millis(100);
-/// If this process stalls for longer than this, the pool emits a `Notice::Paused`. Shorter stalls
-/// are normal on a busy machine.
-const PAUSE_NOTICED: Duration = Duration::from_secs(1);

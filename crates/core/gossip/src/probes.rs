@@ -19,6 +19,12 @@ use crate::wire::message::{Accusation, IndirectPing, Message, Ping};
 use crate::wire::stream::State as NodeState;
 use crate::{exchanges, liveness};
 
+/// The first version of memberlist's protocol that has nacks.
+const NACK_PROTOCOL: u8 = 4;
+/// The maximum number of probes that this node runs for other nodes at once. A healthy pool stays
+/// far below it, because few nodes choose the same helper at the same time.
+const FORWARDED_MAX: usize = 1024;
+
 /// Starts the next probe, unless the previous probe is still in progress.
 pub(crate) fn on_due(state: &mut State) {
     state.start_timer(Timer::Probe, state.timing.probe_interval);
@@ -122,17 +128,11 @@ pub(crate) fn on_end(state: &mut State) {
         return;
     }
 
-    // Each node that was asked to probe the target sends a nack if it gets no answer. A missing
-    // nack suggests that our own network is at fault, so raise our Lifeguard awareness score, which
-    // gives later probes more time.
-    //
-    // Add 1 in total, rather than 1 for each missing nack. The nacks of Consul's agents arrive only
-    // after our probe has ended, so counting each one would raise the score far too quickly.
-    let has_all_nacks = probe.nacks >= probe.nacks_expected;
-    // Raise our Lifeguard awareness score, which gives later probes more time, if a nack is missing
-    // or if we asked no node for one. In both cases, we have no evidence that the probe failed
-    // because of its target, rather than because of our own network.
-    if probe.nacks_expected == 0 || !has_all_nacks {
+    // If we asked for no nack, or one is missing, our own network may be at fault, so give later
+    // probes more time. Add 1 in total, and not 1 per missing nack, because the nacks of Consul's
+    // agents arrive only after our probe has ended.
+    let helpers_confirm_failure = probe.nacks_expected != 0 && probe.nacks >= probe.nacks_expected;
+    if !helpers_confirm_failure {
         state.change_awareness(1);
     }
 
@@ -205,10 +205,8 @@ pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     if let Some(sender) = state.nodes.get(sender_name)
         && sender.state == NodeState::Dead
     {
-        // We have been pinged by a node that we consider dead. It was probably cut off from the
-        // network, and does not know that it was declared dead. Add a suspect message about it to
-        // our ack. The node then announces that it is alive with a higher incarnation, which also
-        // overrides its dead status.
+        // The sender was probably cut off, and does not know that it was declared dead. A suspect
+        // message makes it announce a higher incarnation, which also overrides its dead status.
         let incarnation = sender.incarnation;
         answer.push(Message::Suspect(Accusation {
             incarnation,
@@ -265,9 +263,3 @@ pub(crate) fn ping<'a>(state: &State, sequence: u32, node: &'a str, from: &'a st
         source_node: from,
     }
 }
-
-/// The first version of memberlist's protocol that has nacks.
-const NACK_PROTOCOL: u8 = 4;
-/// The maximum number of probes that this node runs for other nodes at once. A healthy pool stays
-/// far below it, because few nodes choose the same helper at the same time.
-const FORWARDED_MAX: usize = 1024;

@@ -24,6 +24,10 @@ use crate::timers::{Timer, Timers};
 use crate::wire::envelope::{Envelope, NonceBytes};
 use crate::wire::message::{Alive, Versions};
 
+/// The protocol versions that this node advertises for memberlist and serf. They are the same as
+/// those of Consul's agents. Each protocol has three: the minimum, the maximum and the current one.
+pub(crate) const VERSIONS: Versions = [1, 5, 2, 2, 5, 4];
+
 #[derive(Debug)]
 pub(crate) struct State {
     /// The pool's own clock, which leaves out the time during which this process was paused.
@@ -66,11 +70,7 @@ pub(crate) struct Local {
     /// The address of another live node that holds this node's name. The pool ignores this node for
     /// as long as that node is alive.
     pub name_holder: Option<SocketAddr>,
-    /// `Some` while this server is pretending to have failed.
-    ///
-    /// During a migration back to Consul, Consul's agents must stop using this server, but they
-    /// drop a server only when it fails. So the server briefly announces that it is dead, and then
-    /// rejoins with tags that do not mark it as a server.
+    /// `Some` while this server pretends to have failed, so that Consul's agents stop using it.
     pub absence: Option<FeignedFailure>,
 }
 
@@ -177,9 +177,8 @@ impl Local {
 /// it fails.
 #[derive(Debug)]
 pub(crate) struct FeignedFailure {
-    /// The gossip tags with which this node rejoins after pretending to have failed. They do not
-    /// mark it as a server, so that Consul's agents, which dropped it when it seemed to fail, do
-    /// not start using it again.
+    /// The gossip tags with which this node rejoins. They do not mark it as a server, so that
+    /// Consul's agents do not start using it again.
     pub tags: Tags,
     /// How many more dead messages this node will send about itself before it announces that it is
     /// alive again. It sends several because UDP packets can be lost.
@@ -298,7 +297,3 @@ pub(crate) struct Conflict {
     pub address: SocketAddr,
     pub other: SocketAddr,
 }
-
-/// The protocol versions that this node advertises for memberlist and serf. They are the same as
-/// those of Consul's agents. Each protocol has three: the minimum, the maximum and the current one.
-pub(crate) const VERSIONS: Versions = [1, 5, 2, 2, 5, 4];

@@ -44,43 +44,35 @@ pub fn plan_rotation(
     wan: &WanDatacenters,
     cross_signature: String,
 ) -> Result<String, LaggingDatacenters> {
-    // Each earlier rotation has produced a cross-signed certificate, in which the old root signed
-    // the new one. `own.chain` lists those certificates, newest first. Put the certificate for this
-    // rotation in front of them.
+    // The chain lists the cross-signed certificate of each rotation, newest first.
     let own = Trust::of_own_roots(context.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
-    // `chain` lists cross-signed certificates, newest first. Each one is useful only while the root
-    // that signed it is still trusted. So remove certificates from the old end for as long as their
-    // signers are not trusted. The first certificate is always needed, because it was signed by the
-    // root that has been active until now.
+    // Drop the oldest cross-signatures whose signing roots are no longer trusted. The first is
+    // always needed, because it was signed by the root that has been active until now.
     let has_retired_issuer = |pem: &String| issuer(context, pem, &own).is_none();
     while chain.len() > 1 && chain.last().is_some_and(has_retired_issuer) {
         chain.pop();
     }
 
-    // We are replacing the active CA root, and `chain` links the replacement to older roots through
-    // cross-signed certificates.
-    //
-    // The active root may have been created when this datacenter was promoted from secondary to
-    // primary. Its only link to older roots is then the datacenter's former intermediate
-    // certificate, which may sign leaf certificates but not other CAs. A chain from the replacement
-    // through that intermediate would fail verification. So in this case, keep only the first
-    // certificate, in which the active root signs its replacement.
-    let is_promoted = own
+    // A root from a promotion links to older roots only through a former intermediate, which may
+    // not sign other CAs. A longer chain would fail verification, so keep only the certificate in
+    // which that root signs its replacement.
+    let is_root_from_promotion = own
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
-    let length_max = if is_promoted { 1 } else { CROSS_SIGNATURES_MAX };
+    let length_max = if is_root_from_promotion {
+        1
+    } else {
+        CROSS_SIGNATURES_MAX
+    };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
-    // `chain` links the new CA root to older roots, and we may just have shortened it to fit its
-    // length limit. A datacenter that knows only one of the oldest roots could then not verify our
-    // new certificates. Refuse the rotation if there may be such a datacenter.
-    //
-    // This matters only in the primary, whose roots are used by the whole mesh. A secondary's roots
-    // are used only for the certificates of its own agents, which no other datacenter verifies.
+    // A datacenter that knows only one of the oldest roots could not verify a shortened chain. This
+    // matters only in the primary, because a secondary's roots serve only its own agents'
+    // certificates, which no other datacenter verifies.
     if is_cut_short && context.owns_mesh_roots() {
-        let lagging = unreached_datacenters(context, wan, &chain, &own);
+        let lagging = lagging_datacenters(context, wan, &chain, &own);
         if !lagging.is_empty() {
             return Err(LaggingDatacenters(lagging));
         }
@@ -92,7 +84,7 @@ pub fn plan_rotation(
 ///
 /// For each datacenter, we have recorded the newest root that it has received. The datacenter can
 /// verify `chain` if that root has signed one of the certificates in the chain.
-fn unreached_datacenters(
+fn lagging_datacenters(
     context: CaContext<'_>,
     wan: &WanDatacenters,
     chain: &[String],
@@ -100,23 +92,19 @@ fn unreached_datacenters(
 ) -> Vec<String> {
     let issuers = chain.iter().filter_map(|pem| issuer(context, pem, trust));
     let issuer_ids: Vec<&String> = issuers.map(|root| &root.id).collect();
-    let mut unreached = datacenters::known(context, wan);
-    unreached.retain(|_, last_root_id| {
+    let mut lagging = datacenters::known(context, wan);
+    lagging.retain(|_, last_root_id| {
         last_root_id
             .as_ref()
             .is_none_or(|id| !issuer_ids.contains(&id))
     });
-    unreached.into_keys().collect()
+    lagging.into_keys().collect()
 }
 
 /// Checks that a secondary datacenter can safely rotate its CA key. The new key needs a new
-/// intermediate certificate, which the primary signs with its active root. All other datacenters
-/// must be able to verify that intermediate.
-///
-/// A datacenter that lacks the active root can normally do so, because an older root has
-/// cross-signed the active one. That does not work if the primary used to be a secondary, and
-/// created the root when it was promoted. The only link to older roots is then its former
-/// intermediate, whose path length limit forbids further intermediates below it.
+/// intermediate certificate from the primary's active root, and all other datacenters must be able
+/// to verify it. Those that lack that root can do so through its cross-signature, unless the root
+/// was created in a promotion.
 ///
 /// # Errors
 /// Fails if another datacenter has not confirmed receiving the primary's active root, unless we
@@ -126,21 +114,14 @@ pub fn check_new_key(
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let stored_trust = context.view.trust();
-    // Some datacenters may not have the primary's active root yet. After an ordinary rotation, they
-    // can still verify an intermediate under that root, because the previous root has cross-signed
-    // it. A root that was created when a secondary was promoted to primary has no cross-signature
-    // that permits intermediates.
-    //
-    // The root's certificate shows which kind it is. The primary's report gives only the root's id,
-    // so look for the certificate among our stored roots. If we do not have it, assume the worst.
+    // Only its certificate shows whether the primary's root is from a promotion, and the report
+    // gives just the id. If the certificate is not among our stored roots, assume the worst.
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
     let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(context, root));
-    // We are a secondary datacenter, and want a new intermediate certificate signed by the
-    // primary's active root. List the datacenters that may not have that root yet, since they might
-    // reject the certificates that we would sign. Leave out our own (`received.secondary`), because
-    // the primary sends us the root along with the intermediate.
+    // Our own datacenter does not count as lagging, because the primary sends us the root along
+    // with the intermediate.
     let lagging = received.report.lagging_except(received.secondary);
     if leads_to_earlier_roots || lagging.is_empty() {
         return Ok(());
@@ -151,30 +132,24 @@ pub fn check_new_key(
 /// Returns the certificate chain with which this secondary datacenter may continue to sign, or
 /// `None` if it needs a new intermediate certificate from the primary.
 ///
-/// A new primary root normally calls for a new intermediate at once. Datacenters that lack the new
-/// root can verify that intermediate through a cross-signature by the old root. But a root that was
-/// created when a secondary was promoted to primary has no cross-signature that permits
-/// intermediates.
-///
-/// In that case we keep our old chain, if it is still trusted, so that the new root has time to
-/// spread. We wait for a fixed time (half the lifetime of a service certificate), and then for as
-/// long as `is_awaited` is true. Pass true if some datacenter may not have received the root yet.
+/// A new primary root normally calls for a new intermediate at once. But an intermediate under a
+/// root from a promotion can be verified only by datacenters that have that root. So we keep our
+/// old chain, if it is still trusted, for half the lifetime of a service certificate, and then for
+/// as long as `is_awaited` says that some datacenter may lack the root.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,
     is_awaited: bool,
 ) -> Option<Vec<String>> {
-    // This datacenter's current CA private key is stored with its own active root (`own_root`). A
-    // secondary's intermediate is a second certificate for that same key, signed by the primary. So
-    // we can sign with the stored intermediate only if it belongs to our current key.
+    // A secondary's intermediate is usable only if it certifies our current CA key, which is stored
+    // with our own active root.
     let own_root = context.view.connect().active()?;
     let primary_root = primary_trust.active()?;
     let chain = signing_chain(context);
     let signer = chain
         .first()
         .filter(|pem| can_sign(context, own_root, pem))?;
-    // `primary_trust` holds the primary datacenter's current root certificates. `stored_trust`
-    // holds the ones that we have saved in our Raft state, which may be outdated.
+    // The roots that are stored in our Raft state may be older than the primary's current ones.
     let stored_trust = context.view.trust();
     let has_primary_root = stored_trust
         .active()
@@ -187,19 +162,12 @@ pub fn reusable_chain(
         ));
     }
 
-    // When a datacenter is promoted to primary, it creates a new root. Certificates from an
-    // intermediate under that root can be verified only by datacenters that already have the root.
-    // So this secondary does not ask for a new intermediate yet. It keeps signing with its current
-    // one until every datacenter has had time to receive the new root.
+    // Give a root from a promotion time to reach every datacenter.
     let root_issued_at_s = made_at_s(primary_root.not_before_s);
     let age_s = context.now_s.saturating_sub(root_issued_at_s);
     let half_leaf_life_s = (context.service_life / 2).as_secs().cast_signed();
     let is_new = age_s < half_leaf_life_s;
     let must_wait = is_from_promotion(context, primary_root) && (is_new || is_awaited);
-    // The primary has a new root, and this secondary would like to keep signing with the
-    // intermediate certificate that it already has. That works only if `chain`, the intermediate's
-    // chain, still leads to a trusted root. So check that one of the primary's current roots has
-    // signed a certificate in `chain`.
     let is_old_chain_trusted = chain
         .iter()
         .any(|pem| issuer(context, pem, primary_trust).is_some());
@@ -232,10 +200,10 @@ pub fn chain_for_intermediate(
     primary_trust: &Trust,
 ) -> Vec<String> {
     let mut chain = vec![signer];
-    let is_promoted = primary_trust
+    let is_root_from_promotion = primary_trust
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
-    if !is_promoted {
+    if !is_root_from_promotion {
         chain.extend(primary_trust.chain.iter().cloned());
     }
     chain
@@ -256,9 +224,8 @@ pub(crate) fn signing_root(context: CaContext<'_>) -> Option<String> {
 /// the certificates above it.
 fn signing_chain(context: CaContext<'_>) -> Vec<String> {
     let mut chain = context.view.trust().chain;
-    // The result must begin with the CA certificate that signs service certificates. In a secondary
-    // datacenter, that is the intermediate, which is already first in `chain`. The primary signs
-    // with its root, which is not in `chain`, so insert the root at the front.
+    // A secondary signs with its intermediate, which is already first in `chain`. The primary signs
+    // with its root, which is not in `chain`.
     let signs_with_own_root = context.view.mesh_ca().primary.is_none();
     if signs_with_own_root && let Some(own_root) = context.view.connect().active() {
         chain.insert(0, own_root.root_cert.clone());

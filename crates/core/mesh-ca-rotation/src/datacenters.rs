@@ -1,9 +1,11 @@
 //! Tracks the other datacenters that the mesh's CA must consider, and which root certificates each
-//! of them reports.
+//! of them reports, so that the CA does not retire a root that one of them may still need.
 //!
 //! The CA's *ledger* is replicated state that records what still depends on each root. It lists the
 //! other datacenters, each with the active root that it last *confirmed* having received. The
-//! functions here return the commands that keep this list up to date.
+//! functions here return the commands that keep this list up to date: `Enrollment` adds
+//! datacenters, `writes_to_confirm` records their roots in the primary, and `writes_to_copy` copies
+//! the primary's list to a secondary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,29 +106,20 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
     datacenters
 }
 
-/// The CA keeps a list of all other datacenters in the Raft state, so that it does not retire a
-/// root that one of them may still need. A task on the leader adds each datacenter of the WAN pool
-/// to that list, where it normally stays until an operator removes it.
-///
-/// This is the state of that task. It lives only in memory, and starts empty after an election.
+/// The state of the leader's task that adds each datacenter of the WAN pool to the CA's ledger. It
+/// lives only in memory, and starts empty after an election.
 #[derive(Debug, Default)]
 pub struct Enrollment {
-    /// The datacenters that this leader has seen in the CA's list. The CA lists all datacenters of
-    /// the WAN pool, so that it does not retire a root that one of them needs, and the leader
-    /// normally adds any that are missing.
-    ///
-    /// If a name in this set is missing from the list, an operator must have removed it. The leader
-    /// then adds it again only if that datacenter is alive in WAN gossip.
+    /// The datacenters that this leader has seen in the CA's ledger. If one of them is missing from
+    /// the ledger, an operator must have removed it.
     enrolled: BTreeSet<String>,
 }
 
 impl Enrollment {
-    /// The CA lists the other datacenters, so that it does not retire a root that one of them may
-    /// still need. Returns the commands that add the missing datacenters of the WAN pool to that
-    /// list.
+    /// Returns the commands that add the missing datacenters of the WAN pool to the CA's ledger.
     ///
     /// A failed datacenter is added too, because it may come back. But one that an operator has
-    /// removed from the list since this leader was elected is added again only if it is alive.
+    /// removed since this leader was elected is added again only if it is alive.
     pub fn step(&mut self, context: CaContext<'_>, wan: &WanDatacenters) -> Vec<Command> {
         if !context.has_ledger() || !context.has_mesh {
             return Vec::new();
@@ -138,9 +131,7 @@ impl Enrollment {
                 self.enrolled.insert(name.clone());
                 continue;
             }
-            // The datacenter `name` is in the WAN pool, but not in the CA's list of datacenters. If
-            // we have seen it in that list before, an operator has removed it, presumably because
-            // it is gone for good. Respect that, unless the datacenter is alive and may therefore
+            // Respect an operator's removal of a datacenter, unless it is alive and may therefore
             // still depend on our roots.
             let was_removed_by_operator = self.enrolled.contains(name);
             if wan.alive.contains(name) || !was_removed_by_operator {
@@ -162,12 +153,9 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     let mut commands = Vec::new();
     for (name, report) in reports {
         let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
-        // Record that the remote datacenter `name` has received our active root, unless the
-        // `report` that it has sent shows that it still uses a different root.
-        //
-        // A datacenter that has the mesh disabled, or runs a separate mesh, is also recorded as
-        // having the root, because `lags_behind` returns false for it. It never verifies our
-        // certificates, and waiting for it would block root rotations forever.
+        // A datacenter that has the mesh disabled, or runs a separate mesh, does not lag behind,
+        // and is recorded as having our root too. It never verifies our certificates, and waiting
+        // for it would block root rotations forever.
         if !is_recorded && !report.lags_behind(&own_report) {
             commands.push(put_datacenter(name, own_report.active.clone()));
         }

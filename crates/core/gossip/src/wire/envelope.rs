@@ -18,6 +18,29 @@ use super::msgpack::Reader;
 use super::{WireError, tag};
 use crate::keyring::Keyring;
 
+/// The version byte of the older encryption format, which pads the message to blocks of 16 bytes.
+const PADDED: u8 = 0;
+/// The version byte of the current encryption format, which uses no padding.
+const UNPADDED: u8 = 1;
+/// The bytes that encryption adds to a message: the version, the nonce and the authentication tag.
+const ENCRYPTION_BYTES: usize = 1 + 12 + 16;
+/// The bytes in front of an encrypted TCP message: a type byte, and the length as a `u32`.
+const STREAM_HEAD_BYTES: usize = 1 + 4;
+/// The number that identifies LZW, the only compression algorithm.
+const LZW: u8 = 0;
+const LZW_LITERAL_BITS: u8 = 8;
+/// A message may expand to at most this multiple of its compressed size. Real member lists compress
+/// far less, and a higher limit would let a short message use a lot of memory.
+const COMPRESSION_RATIO_MAX: usize = 32;
+/// The maximum length of a pool's label, because the length is encoded in a single byte.
+pub const LABEL_BYTES_MAX: usize = 255;
+/// The maximum size of a decompressed packet. This is the size of the largest datagram, and no
+/// well-behaved sender compresses more than that into one packet.
+const PACKET_BYTES_MAX: usize = 1 << 16;
+/// The maximum size of a TCP message, whether compressed or not. It fits the state of 50,000
+/// members with 300 bytes each. memberlist has the same limit for encrypted messages.
+pub const STREAM_BYTES_MAX: usize = 20 << 20;
+
 /// A key that all members share. It encrypts and authenticates messages.
 #[derive(Clone)]
 pub struct GossipKey {
@@ -307,26 +330,3 @@ fn decode_lzw(mut packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, WireError>
         }
     }
 }
-
-/// The version byte of the older encryption format, which pads the message to blocks of 16 bytes.
-const PADDED: u8 = 0;
-/// The version byte of the current encryption format, which uses no padding.
-const UNPADDED: u8 = 1;
-/// The bytes that encryption adds to a message: the version, the nonce and the authentication tag.
-const ENCRYPTION_BYTES: usize = 1 + 12 + 16;
-/// The bytes in front of an encrypted TCP message: a type byte, and the length as a `u32`.
-const STREAM_HEAD_BYTES: usize = 1 + 4;
-/// The number that identifies LZW, the only compression algorithm.
-const LZW: u8 = 0;
-const LZW_LITERAL_BITS: u8 = 8;
-/// A message may expand to at most this multiple of its compressed size. Real member lists compress
-/// far less, and a higher limit would let a short message use a lot of memory.
-const COMPRESSION_RATIO_MAX: usize = 32;
-/// The maximum length of a pool's label, because the length is encoded in a single byte.
-pub const LABEL_BYTES_MAX: usize = 255;
-/// The maximum size of a decompressed packet. This is the size of the largest datagram, and no
-/// well-behaved sender compresses more than that into one packet.
-const PACKET_BYTES_MAX: usize = 1 << 16;
-/// The maximum size of a TCP message, whether compressed or not. It fits the state of 50,000
-/// members with 300 bytes each. memberlist has the same limit for encrypted messages.
-pub const STREAM_BYTES_MAX: usize = 20 << 20;

@@ -12,6 +12,15 @@ use std::net::{IpAddr, SocketAddr};
 use super::msgpack::{Reader, Writer};
 use super::{WireError, tag};
 
+// The type byte of each message.
+pub(super) const PING: u8 = 0;
+const INDIRECT_PING: u8 = 1;
+pub(super) const ACK: u8 = 2;
+const SUSPECT: u8 = 3;
+const ALIVE: u8 = 4;
+const DEAD: u8 = 5;
+const NACK: u8 = 11;
+
 /// A single gossip message. A UDP packet contains one or more of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
@@ -380,12 +389,3 @@ fn write_ip(writer: &mut Writer<'_>, ip: IpAddr) {
         IpAddr::V6(ip) => writer.bytes(&ip.octets()),
     };
 }
-
-// The type byte of each message.
-pub(super) const PING: u8 = 0;
-const INDIRECT_PING: u8 = 1;
-pub(super) const ACK: u8 = 2;
-const SUSPECT: u8 = 3;
-const ALIVE: u8 = 4;
-const DEAD: u8 = 5;
-const NACK: u8 = 11;

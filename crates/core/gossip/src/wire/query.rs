@@ -14,6 +14,20 @@ use super::msgpack::{Reader, Writer};
 use super::serf::{LamportTime, QUERY, QUERY_RESPONSE, RELAY};
 use crate::keyring::KeyAction;
 
+/// The name of the query for each action on gossip keys.
+const QUERY_NAMES: [(KeyAction, &str); 4] = [
+    (KeyAction::List, "_serf_list-keys"),
+    (KeyAction::Install, "_serf_install-key"),
+    (KeyAction::Use, "_serf_use-key"),
+    (KeyAction::Remove, "_serf_remove-key"),
+];
+/// The type byte at the start of an encoded `KeyRequest`.
+const KEY_REQUEST: u8 = 7;
+/// The type byte at the start of an encoded `KeyAnswer`.
+const KEY_RESPONSE: u8 = 8;
+/// The query flag which tells receivers not to rebroadcast the query.
+const NO_BROADCAST: u32 = 2;
+
 /// How long the sender of a key request waits for answers.
 pub const KEY_QUERY_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -271,20 +285,6 @@ fn octets(ip: IpAddr) -> Vec<u8> {
         IpAddr::V6(ip) => ip.octets().to_vec(),
     }
 }
-
-/// The name of the query for each action on gossip keys.
-const QUERY_NAMES: [(KeyAction, &str); 4] = [
-    (KeyAction::List, "_serf_list-keys"),
-    (KeyAction::Install, "_serf_install-key"),
-    (KeyAction::Use, "_serf_use-key"),
-    (KeyAction::Remove, "_serf_remove-key"),
-];
-/// The type byte at the start of an encoded `KeyRequest`.
-const KEY_REQUEST: u8 = 7;
-/// The type byte at the start of an encoded `KeyAnswer`.
-const KEY_RESPONSE: u8 = 8;
-/// The query flag which tells receivers not to rebroadcast the query.
-const NO_BROADCAST: u32 = 2;
 
 #[cfg(test)]
 mod tests {

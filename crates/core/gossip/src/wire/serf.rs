@@ -12,6 +12,15 @@ use super::msgpack::{Reader, Writer};
 use super::query::{QueryMessage, QueryResponse};
 use super::stream::NODES_MAX;
 
+// The first byte of each type of message.
+const LEAVE: u8 = 0;
+const JOIN: u8 = 1;
+const STATE: u8 = 2;
+const EVENT: u8 = 3;
+pub(super) const QUERY: u8 = 4;
+pub(crate) const QUERY_RESPONSE: u8 = 5;
+pub(super) const RELAY: u8 = 9;
+
 /// The value of a Lamport clock. Intents, events and queries each have their own clock.
 pub type LamportTime = u64;
 
@@ -249,12 +258,3 @@ fn read_relay<'a>(reader: &mut Reader<'a>) -> Result<SerfMessage<'a>, WireError>
         message: reader.rest(),
     })
 }
-
-// The first byte of each type of message.
-const LEAVE: u8 = 0;
-const JOIN: u8 = 1;
-const STATE: u8 = 2;
-const EVENT: u8 = 3;
-pub(super) const QUERY: u8 = 4;
-pub(crate) const QUERY_RESPONSE: u8 = 5;
-pub(super) const RELAY: u8 = 9;

@@ -8,6 +8,10 @@ use super::message::{ACK, Alive, Message, PING, Ping, sequence};
 use super::msgpack::{Reader, Writer};
 use super::{WireError, tag};
 
+/// The maximum size of a message's header. A valid header, which consists of the label, the type
+/// and the first record of a push/pull message, takes only about 300 bytes.
+const HEADER_BYTES_MAX: usize = 1024;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamMessage<'a> {
     /// A node's whole state. Both sides of a push/pull exchange send one.
@@ -215,18 +219,12 @@ impl MessageEnd {
         let rest = bytes.get(self.position..).unwrap_or_default();
         let mut reader = Reader::new(rest);
         while self.pending_values > 0 {
-            // `pending_values` counts the MessagePack values that remain until the end of the
-            // message. `skip_head` skips one scalar, or the header of an array or a map, and
-            // returns the new count. After a header, the count includes the elements of that array
-            // or map.
             self.pending_values = reader.skip_head(self.pending_values)?;
             self.position = bytes.len() - reader.rest().len();
         }
         reader.take(self.tail_bytes)?;
         self.position += self.tail_bytes;
-        // A message can end with `tail_bytes` bytes that are not MessagePack, such as ciphertext.
-        // We have just moved `position` past them. Reset their count, so that another call does not
-        // skip them a second time.
+        // Reset the count of trailing bytes, so that another call does not skip them a second time.
         self.tail_bytes = 0;
         Ok(())
     }
@@ -271,10 +269,6 @@ impl MessageEnd {
         Ok(())
     }
 }
-
-/// The maximum size of a message's header. A valid header, which consists of the label, the type
-/// and the first record of a push/pull message, takes only about 300 bytes.
-const HEADER_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests {
