@@ -1,4 +1,6 @@
 //! Writes the entries of the `config_entries.bootstrap` setting to the cluster, unless they exist.
+//!
+//! `run` does the writing. `automatic` and `warnings` only describe what it would write and log.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -152,8 +154,8 @@ fn not_written(error: &dyn Display) -> String {
     }
 }
 
-/// Returns an entry that denies all callers, to be written in place of invalid intentions, because
-/// those may have been meant to deny. Returns `None` for other kinds of entry.
+/// Returns an entry that denies all callers of the service that an invalid `service-intentions`
+/// entry names. Returns `None` for other kinds of entry, or if no service is named.
 fn denial_for(invalid: &Value) -> Option<Entry> {
     if string_field(invalid, "Kind") != Some(kind::INTENTIONS) {
         return None;

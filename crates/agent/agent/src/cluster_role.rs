@@ -88,16 +88,11 @@ impl Participant {
                 .map(Participant::Client);
         }
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
-        let mut consul_agents = None;
-        if config.join.serves_consul_agents {
-            let access = &settings.rpc.access;
-            consul_agents = Some(access.admit_consul_agents());
-            let pool = parts.membership.lan.clone();
-            let note_uncertified = move |address| pool.refused.note_uncertified(address);
-            access
-                .on_uncertified
-                .get_or_init(|| Box::new(note_uncertified));
-        }
+        let consul_agents = if config.join.serves_consul_agents {
+            Some(admit_consul_agents(&settings.rpc.access, parts))
+        } else {
+            None
+        };
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
 
@@ -250,21 +245,22 @@ impl ClientPart {
             None
         };
         let data_dir = persistent_path(config).map(Path::to_owned);
-        let port = port_access(config, parts);
+        let server_port_access = port_access(config, parts);
         if config.join.agents.is_empty() {
             tracing::warn!(
                 "retry_join is not set: this client agent finds only agents that it knew before"
             );
         }
 
-        let (servers_sender, servers) = watch::channel(saved_cluster(config));
+        // What this agent knows about its cluster. `follow_pool` updates it from gossip.
+        let (cluster_sender, cluster) = watch::channel(saved_cluster(config));
         let datacenter = &config.node.datacenter;
         let settings = ClientAgentConfig {
             datacenter: datacenter.clone(),
             node: config.node.name.clone(),
             permissions: access.permissions_cache(config),
             server_wait: config.role.rpc_hold_timeout,
-            access: port.clone(),
+            access: server_port_access.clone(),
             metrics,
             views: ViewsConfig {
                 data_dir: data_dir.clone(),
@@ -272,7 +268,7 @@ impl ClientPart {
                 is_keeper: config.role.is_keeper,
             },
         };
-        let (agent, agent_task) = ClientAgent::start(settings, servers.clone());
+        let (agent, agent_task) = ClientAgent::start(settings, cluster.clone());
 
         let mut tasks = JoinSet::new();
         tasks.spawn(agent_task);
@@ -290,7 +286,7 @@ impl ClientPart {
                 config: config.clone(),
                 node_id: node_id.clone(),
                 agent: agent.clone(),
-                port,
+                port: server_port_access,
                 access: access.clone(),
                 own: tls.automatic.clone(),
             };
@@ -303,7 +299,7 @@ impl ClientPart {
         tasks.spawn(boxed(own_cluster::publish(
             pool.clone(),
             config.clone(),
-            servers,
+            cluster,
             disk,
             describe,
         )));
@@ -313,10 +309,24 @@ impl ClientPart {
             found: pool.found(),
             datacenter: datacenter.clone(),
         };
-        tasks.spawn(boxed(follow_pool(changes, servers_sender)));
+        tasks.spawn(boxed(follow_pool(changes, cluster_sender)));
         tasks.spawn(boxed(consul_agents::warn_on_client(pool.clone())));
         Ok(ClientPart { agent, tasks })
     }
+}
+
+/// Lets Consul's agents connect to the server port, and returns the queue of their connections.
+fn admit_consul_agents(
+    access: &Arc<PortAccess>,
+    parts: &AgentParts,
+) -> mpsc::Receiver<ConsulConnection> {
+    let connections = access.admit_consul_agents();
+    let pool = parts.membership.lan.clone();
+    let note_uncertified = move |address| pool.refused.note_uncertified(address);
+    access
+        .on_uncertified
+        .get_or_init(|| Box::new(note_uncertified));
+    connections
 }
 
 /// Starts the tasks that publish a server's state by gossip.
@@ -340,9 +350,8 @@ fn spawn_announcers(
         consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
     spawn_until(shutdown, tasks, offer_to_consul);
 
-    // `own_cluster::publish` saves the cluster's id on disk. With the id, it saves the cluster that
-    // the agent belonged to before, and the number of servers. Only client agents use those two
-    // values, so this server passes placeholders.
+    // Only client agents use the earlier cluster and the number of servers that
+    // `own_cluster::publish` saves with the cluster's id, so a server passes placeholders.
     let earlier_cluster = None;
     let cluster_size = 0;
     let describe = move |tag: &ClusterTag| (*tag, earlier_cluster, cluster_size);
@@ -435,6 +444,7 @@ fn run_detached<T: Send + 'static>(
     Ok(receiver)
 }
 
+/// Opens the server port, and collects the settings with which the server starts.
 async fn server_config(
     config: &RuntimeConfig,
     identity: Identity,

@@ -1,5 +1,8 @@
 //! Notices changes of the configuration's files, for `auto_reload_config`.
 //!
+//! `ConfigFiles` lists the paths to watch, and a scan records their metadata as `FileStamps`.
+//! `FileWatch` compares each scan with the one that it made when the configuration was read.
+//!
 //! The files are polled once a second. Notifications from the operating system would arrive sooner,
 //! but they do not cover network file systems or the targets of symbolic links.
 
@@ -194,9 +197,7 @@ impl FileStamps {
     /// Returns the first file whose metadata differs between `self` and `other`.
     fn difference<'a>(&'a self, other: &'a FileStamps) -> Option<&'a Path> {
         let mut paths = self.by_path.keys().chain(other.by_path.keys());
-        // If a set of file metadata has no entry for a path, treat that path as a file that does
-        // not exist. A missing file thus makes no difference, whether or not both sets have an
-        // entry for it.
+        // A path that is not listed counts as a missing file.
         let stamp = |stamps: &FileStamps, path| stamps.by_path.get(path).copied().flatten();
         let path = paths.find(|path| stamp(self, *path) != stamp(other, *path));
         path.map(PathBuf::as_path)

@@ -125,17 +125,17 @@ fn estimate_autopilot(writer: &mut GaugeWriter<'_>, cluster: &dyn Cluster, pool:
     let mut servers = pool.members();
     servers.retain(|member| member.status == MemberStatus::Alive && is_server(member));
     let voters = status.peers.len();
-    let alive = if status.leader.is_some() {
+    let alive_voters = if status.leader.is_some() {
         servers.len().min(voters)
     } else {
         0
     };
-    let is_healthy = alive > 0 && alive == voters;
+    let is_healthy = alive_voters > 0 && alive_voters == voters;
     let quorum = voters / 2 + 1;
     writer.plain("autopilot.healthy", is_healthy.into());
     writer.plain(
         "autopilot.failure_tolerance",
-        to_f64(alive.saturating_sub(quorum)),
+        to_f64(alive_voters.saturating_sub(quorum)),
     );
 }
 
@@ -150,19 +150,19 @@ fn add_certificate_gauges(writer: &mut GaugeWriter<'_>, tls: &AgentTls) {
 
     // A file may contain several certificates with the same subject, and so with the same labels.
     // The gauges report the one that expires first.
-    let mut expiries = SortedMap::new();
+    let mut earliest_by_labels = SortedMap::new();
     for used in certificates {
         let expires_soon = used.warning_days(tribune_base::clock::now_s()).is_some();
         let UsedCertificate {
             usage, file, info, ..
         } = used;
         let expiry = (info.not_after_s, expires_soon);
-        let earliest = expiries
+        let earliest = earliest_by_labels
             .entry((usage, file, info.subject))
             .or_insert(expiry);
         *earliest = expiry.min(*earliest);
     }
-    for ((usage, file, subject), (expiry_s, expires_soon)) in expiries {
+    for ((usage, file, subject), (expiry_s, expires_soon)) in earliest_by_labels {
         let labels = vec![
             ("usage", usage.to_owned()),
             ("file", file),

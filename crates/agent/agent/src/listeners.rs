@@ -108,22 +108,7 @@ impl Listeners {
         let server = GrpcServer::new(handle.clone(), self.limits.clone());
         self.grpc_tls = self.initial_grpc_tls(config).map(watch::Sender::new);
 
-        // The addresses to open, each with its TLS settings if it uses TLS.
-        let mut ports = Vec::new();
-        for address in &config.network.grpc {
-            ports.push((address, None));
-        }
-        if let Some(tls) = &self.grpc_tls {
-            for address in &config.network.grpc_tls {
-                // Unless the operator has explicitly asked for the gRPC TLS port, open it only on
-                // IP addresses where the HTTP API listens too. A default must not expose the agent
-                // on further addresses.
-                if config.grpc.is_tls_requested || has_api_on_same_ip(address, config) {
-                    ports.push((address, Some(tls.clone())));
-                }
-            }
-        }
-
+        let ports = grpc_ports(config, self.grpc_tls.as_ref());
         let mut open_addresses = Vec::new();
         for (address, tls) in ports {
             match self.bind(address, GRPC, tls, config).await {
@@ -145,25 +130,24 @@ impl Listeners {
         api.monitoring.grpc_addresses.get_or_init(|| open_addresses);
     }
 
-    /// Returns the TLS settings for the port `ports.grpc_tls`. Returns `None` if that port is
-    /// disabled, has no certificate, or has invalid TLS settings.
+    /// Returns the TLS settings for the port `ports.grpc_tls`, or `None` if that port is disabled,
+    /// has no certificate, or has invalid TLS settings.
     ///
-    /// A missing certificate or an invalid setting is logged only if the operator has configured
-    /// the port explicitly. The port also has a default number, and an operator who does not use it
-    /// needs no warning.
+    /// Problems are logged only if the operator has configured the port explicitly, because the
+    /// port also has a default number and may be unused.
     fn initial_grpc_tls(&self, config: &RuntimeConfig) -> Option<Arc<ServerConfig>> {
         let has_certificate = config.grpc.tls.cert_file.is_some() || config.grpc.uses_auto_cert;
-        let prepared = self.prepare_grpc(config);
+        let tls = self.read_grpc_tls(config);
         if config.network.grpc_tls.is_empty() {
             return None;
         }
-        if has_certificate && prepared.is_ok() {
-            return prepared.ok();
+        if has_certificate && tls.is_ok() {
+            return tls.ok();
         }
         if !config.grpc.is_tls_requested {
             return None;
         }
-        match prepared {
+        match tls {
             Ok(_) => tracing::warn!(
                 "ports.grpc_tls stays closed: set tls.grpc.cert_file and key_file, or \
                  tls.grpc.use_auto_cert, then restart"
@@ -177,7 +161,7 @@ impl Listeners {
     }
 
     /// Reads the gRPC certificate, and builds TLS settings that prefer HTTP/2.
-    fn prepare_grpc(&self, config: &RuntimeConfig) -> Result<Arc<ServerConfig>, Failure> {
+    fn read_grpc_tls(&self, config: &RuntimeConfig) -> Result<Arc<ServerConfig>, Failure> {
         let mut tls = https::server(&config.grpc.tls, "grpc", &self.auto_certificate)?;
         Arc::make_mut(&mut tls)
             .alpn_protocols
@@ -222,7 +206,7 @@ impl Listeners {
                 let listener = open_at_start(address, purpose, wait_max, bind).await;
                 let listener = listener.map_err(&to_failure)?;
                 self.sockets.push(SocketFile(path.clone()));
-                set_owner(path, &config.network.unix_sockets).map_err(&to_failure)?;
+                set_owner_and_mode(path, &config.network.unix_sockets).map_err(&to_failure)?;
                 Ok(Listener::Unix(listener))
             }
         }
@@ -251,7 +235,7 @@ impl Listeners {
     /// certificate.
     pub fn replace(&self, prepared: Option<Arc<ServerConfig>>, config: &RuntimeConfig) {
         if let Some(grpc) = &self.grpc_tls {
-            match self.prepare_grpc(config) {
+            match self.read_grpc_tls(config) {
                 Ok(tls) => drop(grpc.send_replace(tls)),
                 Err(error) => {
                     tracing::error!(
@@ -273,6 +257,29 @@ fn warn_if_https_lacks_certificate(config: &RuntimeConfig) {
             "HTTPS refuses every client: set tls.https.cert_file and key_file, then reload"
         );
     }
+}
+
+/// Returns the gRPC addresses to open, each with its TLS settings if it uses TLS.
+fn grpc_ports<'a>(
+    config: &'a RuntimeConfig,
+    tls: Option<&TlsSender>,
+) -> Vec<(&'a ListenAddress, Option<TlsSender>)> {
+    let mut ports = Vec::new();
+    for address in &config.network.grpc {
+        ports.push((address, None));
+    }
+    let Some(tls) = tls else {
+        return ports;
+    };
+    for address in &config.network.grpc_tls {
+        // Unless the operator has explicitly asked for the gRPC TLS port, open it only on IP
+        // addresses where the HTTP API listens too. A default must not expose the agent on further
+        // addresses.
+        if config.grpc.is_tls_requested || has_api_on_same_ip(address, config) {
+            ports.push((address, Some(tls.clone())));
+        }
+    }
+    ports
 }
 
 /// Whether the HTTP or HTTPS API listens on the IP address of `address`.
@@ -313,7 +320,7 @@ fn bind_unix(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Gives a socket's file its owner and its permissions.
-fn set_owner(path: &Path, settings: &UnixSockets) -> io::Result<()> {
+fn set_owner_and_mode(path: &Path, settings: &UnixSockets) -> io::Result<()> {
     let (user, group) = owner(settings)?;
     if user.is_some() || group.is_some() {
         chown(path, user, group)?;
@@ -373,7 +380,7 @@ mod tests {
     async fn a_socket_has_the_permissions_it_is_given() {
         let path = path("mode");
         let _listener = bind_unix(&path).unwrap();
-        set_owner(
+        set_owner_and_mode(
             &path,
             &UnixSockets {
                 user: None,
@@ -390,7 +397,7 @@ mod tests {
             group: None,
             mode: None,
         };
-        let error = set_owner(&path, &nobody).unwrap_err().to_string();
+        let error = set_owner_and_mode(&path, &nobody).unwrap_err().to_string();
         assert_eq!(error, "unix_sockets.user: unknown user \"no-such-user\"");
     }
 }

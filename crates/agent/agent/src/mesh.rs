@@ -30,10 +30,10 @@ use tribune_server::mesh::{MeshSettings, MeshState};
 use tribune_sidecar::Options;
 use tribune_state::Caller;
 
-/// The pause before a sidecar subscribes to its configuration again.
+/// The pause before a sidecar subscribes to its plan again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often to poll for two changes that send no notification. A service may have a new token, or
-/// a sidecar's configuration may fit into the memory budget after it was too large.
+/// a sidecar's plan may fit into the memory budget after it was too large.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum time between two scans for sidecars, so that a burst of registrations causes one.
 const SCAN_PAUSE: Duration = Duration::from_millis(100);
@@ -159,24 +159,24 @@ impl Sidecar {
             Box::new(send_report),
         ));
 
-        let forward_updates = boxed(async move {
+        let forwarding = boxed(async move {
             let current_token = Arc::new(move || token_receiver.borrow().clone());
             tokio::select! {
-                () = pass_updates(api, id, current_token, &update_sender) => {}
+                () = forward_updates(api, id, current_token, &update_sender) => {}
                 // The proxy has stopped.
                 () = update_sender.closed() => {}
             }
         });
         Sidecar {
             token: token_sender,
-            update_task: AbortOnDropHandle::new(tokio::spawn(forward_updates)),
+            update_task: AbortOnDropHandle::new(tokio::spawn(forwarding)),
         }
     }
 }
 
 /// Subscribes to the configuration updates for the proxy `id`, and forwards them to `sender`.
 /// Subscribes again after a failure. Returns when the proxy is no longer registered.
-async fn pass_updates(
+async fn forward_updates(
     api: Arc<Api>,
     id: String,
     token: CurrentToken,
@@ -203,10 +203,10 @@ async fn pass_updates(
         match updater::of_registered(api.mesh(), id.clone(), request).await {
             Ok(mut updates) => {
                 is_resubscribing = true;
-                // A proxy that is short of memory gets only part of its configuration. Once all of
-                // it fits again, leave this loop and subscribe anew, because a new subscription
-                // resends everything that the proxy has missed.
-                while !memory.recovers_now() {
+                // A proxy that is short of memory gets only its intentions. Once its whole plan
+                // fits again, subscribe anew, because a new subscription resends everything that
+                // the proxy has missed.
+                while !memory.try_recover() {
                     let mut update = match timeout(POLL_INTERVAL, updates.recv()).await {
                         Ok(Some(update)) => update,
                         // The subscription has ended.
@@ -238,17 +238,15 @@ async fn pass_updates(
 }
 
 /// The memory that one sidecar has reserved from the mesh's memory budget. The reservation pays for
-/// the compiled regular expressions in the sidecar's configuration, and for one thread per
+/// the compiled regular expressions in the sidecar's plan, and for one thread per
 /// listener.
 struct SidecarMemory {
     reservation: Reservation,
     /// The bytes reserved for the proxy's current routes and listeners. An update that contains
     /// only intentions leaves these in place, so their memory must stay reserved.
     route_bytes: usize,
-    /// The number of bytes that the proxy's latest full configuration needs, while the proxy is
-    /// waiting for that memory. It is set when a configuration exceeds the mesh's memory budget, in
-    /// which case the proxy gets only the intentions from it. `recovers_now` resets it to `None`
-    /// after reserving the memory.
+    /// The bytes that the proxy's latest full plan needs, from when a plan exceeds the memory
+    /// budget until `try_recover` has reserved them.
     wanted_bytes: Option<usize>,
 }
 
@@ -260,36 +258,36 @@ impl SidecarMemory {
     /// enforces the current rules on who may call the service.
     fn fit(&mut self, plan: &mut Plan) -> Result<(), OverBudget> {
         let intention_bytes = intention_regex_bytes(plan);
-        let mut result = Ok(());
-        if !plan.is_partial {
-            let thread_bytes =
-                plan.listeners.len() * tribune_os::machine::allowance::thread_bytes();
-            let route_bytes = route_regex_bytes(plan) + thread_bytes;
-            let plan_bytes = route_bytes + intention_bytes;
-            result = self.reservation.resize(plan_bytes);
-            // If an earlier configuration exceeded the memory budget, the proxy received only part
-            // of it, and `wanted_bytes` is already set. Keep it set even if `plan` is within the
-            // budget, and only update its size. Our caller checks `wanted_bytes` through
-            // `recovers_now`, and then subscribes to the configuration anew, so that the proxy gets
-            // what it missed.
-            let awaits_recovery = self.wanted_bytes.is_some();
-            if result.is_err() || awaits_recovery {
-                self.wanted_bytes = Some(plan_bytes);
-            }
-            if result.is_ok() {
-                self.route_bytes = route_bytes;
-                return result;
-            }
-            plan.make_partial();
-            // The configuration does not fit into memory, so the proxy gets only its intentions.
-            // Clear `version`, or the proxy would report that it has applied the whole
-            // configuration.
-            plan.version = 0;
+        if plan.is_partial {
+            self.fit_intentions(plan, intention_bytes);
+            return Ok(());
         }
-        // Reserve the memory for the intentions. They decide who may call the service, so they are
-        // allowed to exceed the mesh's memory budget by a quarter. If even that is not enough,
-        // change `plan` so that the proxy denies all callers, which is safer than keeping outdated
-        // intentions.
+
+        let thread_bytes = plan.listeners.len() * tribune_os::machine::allowance::thread_bytes();
+        let route_bytes = route_regex_bytes(plan) + thread_bytes;
+        let plan_bytes = route_bytes + intention_bytes;
+        if let Err(error) = self.reservation.resize(plan_bytes) {
+            self.wanted_bytes = Some(plan_bytes);
+            plan.make_partial();
+            // Clear `version`, or the proxy would report that it has applied the whole plan.
+            plan.version = 0;
+            self.fit_intentions(plan, intention_bytes);
+            return Err(error);
+        }
+
+        self.route_bytes = route_bytes;
+        // If the proxy has missed part of an earlier plan, `wanted_bytes` must stay set. That makes
+        // `forward_updates` subscribe anew, so that the proxy gets what it missed.
+        if self.wanted_bytes.is_some() {
+            self.wanted_bytes = Some(plan_bytes);
+        }
+        Ok(())
+    }
+
+    /// Reserves the memory for the intentions in `plan`. They decide who may call the service, so
+    /// they may exceed the memory budget by a quarter. If even that is not enough, this makes
+    /// `plan` deny all callers, which is safer than keeping outdated intentions.
+    fn fit_intentions(&mut self, plan: &mut Plan, intention_bytes: usize) {
         let intentions_fit = self
             .reservation
             .overdraw(self.route_bytes + intention_bytes);
@@ -297,13 +295,11 @@ impl SidecarMemory {
             plan.deny_for_lack_of_memory();
             _ = self.reservation.overdraw(self.route_bytes);
         }
-        result
     }
 
-    /// Tries again to reserve the memory for a proxy configuration that exceeded the memory budget.
-    /// Returns true if this call has reserved it, and false if it failed or there was nothing to
-    /// retry.
-    fn recovers_now(&mut self) -> bool {
+    /// Tries again to reserve the memory for a proxy's plan that exceeded the memory budget.
+    /// Returns false if that fails, or if there was nothing to retry.
+    fn try_recover(&mut self) -> bool {
         let Some(bytes) = self.wanted_bytes else {
             return false;
         };

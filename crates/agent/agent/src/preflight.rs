@@ -35,10 +35,9 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     warnings.extend(bootstrap_entries::warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
     check_gossip_names(config)?;
-    // Agents can gossip only if they have the same `gossip_label`, and the default label depends on
-    // the setting `serve_consul_agents`. Fail if that setting has changed since the agent's last
-    // start in a way that would isolate the agent. Skip this check if the agent has replaced a
-    // Consul agent, because its default label then does not depend on the setting.
+    // Fail if a change of `serve_consul_agents` has changed the default `gossip_label`, which would
+    // isolate the agent. After replacing a Consul agent, the default label does not depend on that
+    // setting.
     if !tribune_takeover::has_taken_over(config) {
         pool_marks::check_label(config)?;
     }
@@ -75,18 +74,21 @@ fn check_consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverErr
 fn check_gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
     let network = &config.network;
     let node = &config.node;
-    // The code below checks that this agent's gossip tags are not too long. One tag holds the node
-    // id. All node ids have the same length, so a random id can stand in for the real one.
+    // One gossip tag holds the node id. All node ids have the same length, so a random id can stand
+    // in for the real one.
     let node_id = None;
     let identity = Identity::fresh(node_id);
-    let mut tags = self_registration::tags(config, &identity);
-    let mut name = node.name.clone();
-    if config.role.server && network.serf_wan.is_some() {
-        name = wan_pool::name(config);
-        tags = wan_pool::tags(config, &identity);
-    } else if network.serf_lan.is_none() {
+    let gossips_on_wan = config.role.server && network.serf_wan.is_some();
+    let (name, tags) = if gossips_on_wan {
+        (wan_pool::name(config), wan_pool::tags(config, &identity))
+    } else if network.serf_lan.is_some() {
+        (
+            node.name.clone(),
+            self_registration::tags(config, &identity),
+        )
+    } else {
         return Ok(());
-    }
+    };
     check_names(&name, &config.join.label)?;
     Tags::new(&tags)
         .map_err(|error| format!("the name of the datacenter is too long for gossip: {error}"))?;
@@ -109,8 +111,8 @@ fn check_balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     let mut taken: Vec<_> = agent_addresses.map(PortClaim::of_agent).collect();
 
     let mut balancers = config.balancers();
-    // A load balancer with `is_optional` is simply not started if its port is already in use, and
-    // the agent runs without it. So leave those balancers out of the check for port collisions.
+    // An optional load balancer cannot cause a collision: if its port is in use, the agent runs
+    // without it.
     balancers.retain(|balancer_config| !balancer_config.balancer().is_optional);
     for address in balancers.iter().flat_map(BalancerConfig::addresses) {
         let has_both_families = load_balancers::ports::serves_both_families(address, config);
@@ -131,14 +133,13 @@ fn check_balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
 }
 
 /// Loads the certificates of health checks and load balancers, to see whether they are valid. An
-/// unreadable file causes only a warning, because the configuration may be meant for another
-/// machine or user.
+/// unreadable file causes only a warning.
 fn check_other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     if let Some(tls) = &config.check_tls {
         let files = [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file];
         let files = files.into_iter().filter_map(Option::as_deref).collect();
-        if check_readable(files, &mut warnings) {
+        if is_readable_or_warn(files, &mut warnings) {
             ReloadableProber::prepare(config)?;
         }
     }
@@ -153,12 +154,12 @@ fn check_other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failu
             .filter(|file| !file.is_empty())
             .map(Path::new)
             .collect();
-        if check_readable(files, &mut warnings) {
+        if is_readable_or_warn(files, &mut warnings) {
             load_balancers::plain::tls_configs(balancer)?;
         }
     }
     for front_door in &config.front_doors {
-        if check_readable(tribune_front_door::files(front_door), &mut warnings) {
+        if is_readable_or_warn(tribune_front_door::files(front_door), &mut warnings) {
             tribune_front_door::check(front_door)?;
         }
     }
@@ -166,7 +167,7 @@ fn check_other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failu
 }
 
 /// Returns whether all `files` can be read. If not, adds a warning about the first unreadable one.
-fn check_readable(files: Vec<&Path>, warnings: &mut Vec<String>) -> bool {
+fn is_readable_or_warn(files: Vec<&Path>, warnings: &mut Vec<String>) -> bool {
     for file in files {
         if !tribune_os::files::can_read(file) {
             warnings.push(format!("cannot read {file:?} here, so it was not checked"));

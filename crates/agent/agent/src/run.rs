@@ -130,9 +130,8 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     runtime.shutdown_background();
     threads.shutdown();
     match ended {
-        // A server whose own cluster is new and empty may find an established cluster through
-        // gossip. It then stops with a `Successor` error. Restart the process in that case, so that
-        // the server starts over as a member of the established cluster.
+        // A `Successor` error means that this server, whose own cluster is new and empty, has found
+        // an established cluster. It restarts as a member of that cluster.
         Err(error) => match error.downcast_ref::<Successor>() {
             // `start_again` replaces this process, and returns only if that fails.
             Some(successor) => Err(own_cluster::start_again(&data_dir, successor)),
@@ -155,7 +154,7 @@ async fn serve(
     rlimit::raise();
     let _start_timeout_extender =
         AbortOnDropHandle::new(tokio::spawn(boxed(sd_notify::extend_start())));
-    warn_of_settings(&loaded);
+    log_config_warnings(&loaded);
     let _pid_file = config
         .role
         .pid_file
@@ -170,10 +169,9 @@ async fn serve(
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
 
-    // Agents can gossip only if they have the same `gossip_label`, and the default label depends on
-    // the setting `serve_consul_agents`. `keep_label` fails if that setting has changed since the
-    // agent's last start in a way that would isolate the agent. Skip this check if the agent has
-    // replaced a Consul agent, because its default label then does not depend on the setting.
+    // Fail if a change of `serve_consul_agents` has changed the default `gossip_label`, which would
+    // isolate the agent. After replacing a Consul agent, the default label does not depend on that
+    // setting.
     if !tribune_takeover::has_taken_over(&config) {
         tribune_membership::pool_marks::keep_label(&config)?;
     }
@@ -191,7 +189,7 @@ async fn serve(
     });
 
     let membership = Membership::new(node_id, pool.clone(), wan_pool.clone());
-    let security = secure(&config, &pool)?;
+    let security = open_security(&config, &pool)?;
     let monitoring = Monitoring::new(log, telemetry);
     let lifecycle = Lifecycle::new(reload_sender);
     let parts = AgentParts {
@@ -209,7 +207,7 @@ async fn serve(
         tasks: JoinSet::new(),
     };
 
-    let start_parts = async {
+    let startup = async {
         let dir = data.dir.as_ref();
         let mut participant =
             Participant::start(&config, &data.identity, dir, registry, &parts).await?;
@@ -231,11 +229,10 @@ async fn serve(
         Ok::<_, Failure>((participant, reloader))
     };
     let (mut participant, mut reloader) = tokio::select! {
-        started = start_parts => started?,
+        started = startup => started?,
         error = &mut join_failure => return Err(error),
-        // A signal asks the agent to stop while it is still starting. Exit without waiting for the
-        // startup to finish. This is safe: the disk is left as after a crash, and the next start
-        // recovers from that.
+        // It is safe to exit in the middle of the startup: the disk is left as after a crash, and
+        // the next start recovers from that.
         () = signals.end() => {
             tracing::info!("stopped by a signal before startup was complete");
             return Ok(());
@@ -272,7 +269,7 @@ async fn serve(
 
 /// Reads the tokens and certificates, opens the audit log, and logs which parts of the agent are
 /// unprotected.
-fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
+fn open_security(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
     let access = AgentAccess::open(config)?.into();
     let tls = Arc::new(AgentTls::default());
     tls.replace(tls.prepare(config)?);
@@ -292,10 +289,8 @@ fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
 /// Logs whether the agent is about to restart or to shut down.
 async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
     match ended {
-        // This server has started a new cluster that is still empty, and has then found an
-        // established cluster through gossip. It restarts in order to join the established one.
-        // Save the addresses of the other agents first, so that it finds them again after the
-        // restart.
+        // The server restarts in order to join an established cluster. Save the addresses of the
+        // other agents first, so that it finds them again after the restart.
         Err(error) if error.is::<Successor>() => {
             tracing::warn!("{error}. Restarting now");
             pool.record_agents_now().await;
@@ -307,7 +302,7 @@ async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
     }
 }
 
-fn warn_of_settings(loaded: &Loaded) {
+fn log_config_warnings(loaded: &Loaded) {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
@@ -430,7 +425,7 @@ impl Agent {
         // The roster is the list of the mesh proxies that are, or recently were, connected.
         let roster_task = mesh::restore_roster(handle.api(), local.clone()).await;
         spawn_until(shutdown, tasks, roster_task);
-        run_announcers(&handle, &local, shutdown, tasks);
+        spawn_announcers(&handle, &local, shutdown, tasks);
 
         // Open the HTTP ports, and start the tasks that depend on the agent's role and settings.
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
@@ -441,10 +436,10 @@ impl Agent {
             tasks.spawn(boxed(mesh::run_sidecars(handle.api(), local.clone())));
         }
         if config.security.acl_enabled {
-            run_with_acl(&handle, &local, shutdown, tasks);
+            spawn_acl_tasks(&handle, &local, shutdown, tasks);
         }
-        if let Some(replica) = participant.replica() {
-            run_on_server(replica, &handle, shutdown, tasks);
+        if let Some(server) = participant.replica() {
+            spawn_server_tasks(server, &handle, shutdown, tasks);
         }
         tasks.extend(participant.serve_consul_agents(&handle));
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
@@ -461,8 +456,7 @@ impl Agent {
             executor,
         )
         .await?;
-        // While a client agent can reach no server, it cannot write changes of its services and
-        // checks to the catalog. Make it catch up as soon as a server is reachable again.
+        // A client agent must catch up on the catalog writes that it missed without a server.
         participant.sync_after_loss(local.clone());
 
         // Start the watches and the load balancers.
@@ -473,9 +467,8 @@ impl Agent {
             .prepare(Owner::Agent(&config), ENDING_TIME_MAX)
             .await?;
         load_balancers.replace(prepared)?;
-        // Open the gRPC ports last. The operator may have configured another listener with gRPC's
-        // default port number, and an explicit setting should win over a default. The agent then
-        // logs a warning, and runs without that gRPC port.
+        // Open the gRPC ports last, so that a listener that is explicitly configured with gRPC's
+        // default port number gets that port.
         listeners.open_grpc(&handle, &mut self.tasks).await;
         Ok(Reloader {
             args,
@@ -528,7 +521,7 @@ impl Agent {
 }
 
 /// Starts the tasks that tell other agents about this agent and its mesh proxies.
-fn run_announcers(
+fn spawn_announcers(
     handle: &ApiHandle,
     local: &Local,
     shutdown: &CancellationToken,
@@ -542,7 +535,7 @@ fn run_announcers(
 }
 
 /// Starts the tasks that an agent needs only when ACLs are enabled.
-fn run_with_acl(
+fn spawn_acl_tasks(
     handle: &ApiHandle,
     local: &Local,
     shutdown: &CancellationToken,
@@ -562,7 +555,7 @@ fn run_with_acl(
 }
 
 /// Starts the tasks that only a server runs.
-fn run_on_server(
+fn spawn_server_tasks(
     server: Server,
     handle: &Arc<ApiHandle>,
     shutdown: &CancellationToken,

@@ -37,19 +37,15 @@ const PUBLIC_CA_SETTINGS: [&str; 8] = [
 #[derive(Debug, Default)]
 pub struct Comparison {
     hasher: RandomState,
-    /// For each item (a row, or a part of a row), the hash of its content in the backup file and
-    /// the hash of its content in the cluster.
+    /// The hashes of each item's content. An item is a row, or a part of a row.
     hashes: BTreeMap<ItemName, BySide<u64>>,
-    /// For some items, the value in the backup file and the value in the cluster, which are printed
-    /// if they differ. This map holds only intentions and CA settings that are not secret. Any
-    /// other item that differs is reported by name alone.
+    /// The values that are printed if an item differs. Only intentions and CA settings that are not
+    /// secret have them. Other items are reported by name alone.
     values: HashMap<ItemName, BySide<String>>,
-    /// The optional categories of data, such as ACLs or the CA, that the backup file contains. A
-    /// restore replaces such a category only if the file contains it.
+    /// The optional parts, such as ACLs or the CA, that the backup file contains.
     saved_parts: Vec<BackupPart>,
-    /// Tribune keeps a history of the changes to KV keys, which an operator can turn off for all
-    /// keys or for a prefix. These are the settings that turn it off in the running cluster. A
-    /// restore leaves them in place, so the comparison must not report that it would undo them.
+    /// The settings that turn off the history of KV changes in the running cluster. A restore
+    /// leaves them in place, so the comparison must not report that it would undo them.
     disabled_histories: HashSet<ItemName>,
 }
 
@@ -95,9 +91,9 @@ struct ItemName {
     part: BackupPart,
 }
 
-/// A section of a backup file. `Data` stands for everything without a variant of its own, such as
-/// KV keys and the catalog. A restore always replaces the cluster's `Data`, but replaces another
-/// section only if the backup contains that section.
+/// A category of data in a backup file. `Data` stands for everything without a variant of its own,
+/// such as KV keys and the catalog, and a restore always replaces it. The other parts are optional:
+/// a restore replaces one only if the backup contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum BackupPart {
     Data,
@@ -117,9 +113,8 @@ impl Comparison {
             self.saved_parts.push(part);
         }
 
-        // Some kinds of rows need special handling, so their match arms store them and return
-        // early. All other arms only compute a name, under which the row's JSON is stored after the
-        // `match`.
+        // The arms that return early record their rows themselves. The others yield the name under
+        // which the row's JSON is recorded below.
         let data_item = |kind, name: &str| ItemName::new(kind, name, BackupPart::Data);
         let name = match row {
             Row::Key(key) => {
@@ -334,8 +329,7 @@ impl ItemName {
     }
 }
 
-/// Some categories of data, such as ACLs, are replaced by a restore only if the backup file
-/// contains them. If this row shows that the file contains such a category, returns that category.
+/// Returns the optional part of a backup, such as the ACLs, whose presence this row shows.
 fn optional_part(row: &Row) -> Option<BackupPart> {
     match row {
         Row::Acl(row) if row.kind() == AclKind::Token => Some(BackupPart::Acl),
@@ -357,9 +351,8 @@ fn acl_name(row: &AclRow) -> ItemName {
     ItemName::new(row.kind().noun(), &name, BackupPart::Acl)
 }
 
-/// Returns the secret of an ACL row. To find the differences between a backup file and the running
-/// cluster, we compare hashes of each row's JSON. But [`to_json`] hides secrets, so the secret must
-/// be hashed in addition, or a changed secret would go unnoticed.
+/// Returns the secret of an ACL row. [`to_json`] hides secrets, so the secret must be hashed in
+/// addition to the row's JSON, or a change would go unnoticed.
 fn acl_secret(row: &AclRow) -> Value {
     match &row.details {
         Details::Token(token) => token.secret.expose().into(),

@@ -140,20 +140,8 @@ type StateReader<'a> = dyn FnMut(&mut dyn BufRead) -> io::Result<()> + 'a;
 
 /// Reads and verifies a whole archive, and calls `read_state` with the content of `state.bin`.
 pub(crate) fn read(input: &mut dyn Read, read_state: &mut StateReader<'_>) -> io::Result<Meta> {
-    let mut start = Vec::new();
-    input.take(2).read_to_end(&mut start)?;
-    if start != GZIP_MAGIC {
-        // The input is not gzipped. The message about the invalid header is worded as in Consul.
-        // Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
-        let reason = if start.is_empty() {
-            "it is empty"
-        } else {
-            "gzip: invalid header"
-        };
-        return Err(invalid(format!("failed to decompress snapshot: {reason}")));
-    }
-
-    let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(start.chain(input))));
+    let magic = read_gzip_magic(input)?;
+    let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(magic.chain(input))));
     let mut meta = Meta::default();
     let mut sums_file = Vec::new();
     let mut checksums = HashMap::new();
@@ -201,6 +189,23 @@ pub(crate) fn read(input: &mut dyn Read, read_state: &mut StateReader<'_>) -> io
     }
     check_files(&meta, &String::from_utf8_lossy(&sums_file), &checksums)?;
     Ok(meta)
+}
+
+/// Reads and returns the first two bytes of `input`. Fails unless they are the start of gzip data.
+fn read_gzip_magic(input: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    input.take(2).read_to_end(&mut start)?;
+    if start != GZIP_MAGIC {
+        // The input is not gzipped. The message about the invalid header is worded as in Consul.
+        // Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
+        let reason = if start.is_empty() {
+            "it is empty"
+        } else {
+            "gzip: invalid header"
+        };
+        return Err(invalid(format!("failed to decompress snapshot: {reason}")));
+    }
+    Ok(start)
 }
 
 /// Returns the name of a tar entry. Fails unless it is one of the three expected files, within its

@@ -136,10 +136,9 @@ impl AgentAccess {
     /// # Errors
     /// If the token file cannot be written. In that case no token changes.
     pub fn reload(&self, config: &RuntimeConfig) -> io::Result<()> {
-        self.change(|from_config, from_api| {
-            // Setting a token to the empty string through the HTTP API overrides the token in the
-            // configuration, and so disables it. A reload removes these empty overrides, so that
-            // the configured token applies again.
+        self.update_secrets(|from_config, from_api| {
+            // An empty token from the HTTP API disables the configured one, but only until a
+            // reload.
             from_api.retain(|_, secret| !secret.is_empty());
             for kind in KINDS {
                 let secret = configured_secret(config, kind);
@@ -157,18 +156,18 @@ impl AgentAccess {
     /// # Errors
     /// If the token file cannot be written. In that case no token changes.
     pub fn set(&self, kind: TokenKind, secret: Credential) -> io::Result<()> {
-        self.change(|_, from_api| {
+        self.update_secrets(|_, from_api| {
             from_api.insert(kind.0.to_owned(), secret);
         })
     }
 
-    /// Lets `change` edit the secrets from the configuration and those from the API, saves the
+    /// Lets `edit` change the secrets from the configuration and those from the API, saves the
     /// result, and publishes the tokens that follow from it.
-    fn change(&self, change: impl FnOnce(&mut Secrets, &mut Secrets)) -> io::Result<()> {
+    fn update_secrets(&self, edit: impl FnOnce(&mut Secrets, &mut Secrets)) -> io::Result<()> {
         let mut secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
         // Edit a copy, so that nothing changes if the file cannot be written.
         let mut edited = secrets.clone();
-        change(&mut edited.from_config, &mut edited.from_api);
+        edit(&mut edited.from_config, &mut edited.from_api);
 
         if let Some(file) = &self.file
             && edited.from_api != secrets.from_api
@@ -186,12 +185,8 @@ impl AgentAccess {
         Ok(())
     }
 
-    /// Chooses each of the agent's tokens from `secrets`. A token that was set through the API wins
-    /// over one from the configuration.
-    ///
-    /// `node_token` is the node's own token, from the setting `auto_encrypt.token`. A client agent
-    /// uses it if the `agent` token is not set. DNS uses it if neither the `dns` nor the `default`
-    /// token is set.
+    /// Chooses each of the agent's tokens from `secrets`. The node's own token is the fallback for
+    /// a client agent's `agent` token, and for DNS if neither `dns` nor `default` is set.
     fn effective_tokens(&self, secrets: &SecretsBySource) -> AgentTokens {
         let SecretsBySource {
             from_config,

@@ -21,20 +21,16 @@ use tribune_state::acl::{AclKind, AclQuery, AclTables, Denial};
 use tribune_state::backup::tokens::{TokenUse, at_risk, fingerprint, keep_needed};
 use tribune_state::{Caller, Index, query};
 
-/// A restore must not remove the ACL tokens that agents use, or it would lock them out. So it asks
-/// all agents by gossip to tell the leader their tokens, and waits at most this long for the
-/// answers. That is longer than gossip takes to reach every agent of a large cluster.
+/// The longest time that a restore waits for the agents to report their ACL tokens. It is longer
+/// than gossip takes to reach every agent of a large cluster.
 const TOKEN_REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A restore normally keeps the ACL tokens that agents use, so it waits until the agents have
-/// reported their tokens to the leader. A leader with an older version of Tribune cannot say whose
-/// reports are missing. The restore then waits for this fixed time instead, which lets an agent
-/// that has only just connected send its report.
+/// The fixed time that a restore waits for the agents' token reports if the leader is too old to
+/// say whose are missing. It lets an agent that has only just connected send its report.
 pub(crate) const BLIND_WAIT: Duration = Duration::from_millis(2500);
 
-/// A restore replaces the cluster's ACL tokens with those of a backup, which could lock out agents
-/// and operators. This copies the current tokens that they still need into `restored`, the ACL rows
-/// of the backup. Returns `None` if the backup contains no tokens, or access control is disabled.
+/// Copies the current ACL tokens that agents and operators still need into `restored`, the ACL rows
+/// of a backup. Returns `None` if the backup contains no tokens, or access control is disabled.
 ///
 /// `saved_at` is the Raft index of the backup. The copied tokens get higher indexes, so that
 /// replication to other datacenters treats them as new writes.
@@ -52,10 +48,8 @@ pub(crate) async fn keep(
         Err(ClusterError::Denied(Denial::Disabled)) => return Ok(None),
         tables => tables?,
     };
-    // In a secondary datacenter, the restore need not preserve the global tokens, because
-    // replication brings them back from the primary. But replication stops if the restored ACL data
-    // comes from an unrelated cluster. In that case, set `primary` to `None`, so that no token is
-    // expected to come back.
+    // A secondary datacenter need not keep the global tokens that replication brings back from the
+    // primary. But replication stops if the restored ACL data comes from an unrelated cluster.
     let is_same_cluster = current.origin() == restored.origin();
     let primary = if is_same_cluster {
         find_primary(cluster, caller).await
@@ -66,19 +60,14 @@ pub(crate) async fn keep(
         Some(primary) => primary.copied_token_ids(tables),
         None => BTreeSet::new(),
     };
-    // A restore replaces the cluster's ACL tokens, but must not remove those that are still in use.
-    // `usage` records which tokens those are. `of_caller` is a hash of the secret of the token that
-    // requested the restore. `copied` holds the accessor ids of the tokens that this datacenter
-    // replicates from the primary.
     let mut usage = TokenUse {
         of_caller: fingerprint(caller.expose()),
         copied: copied_ids(&current),
         ..TokenUse::default()
     };
 
-    // The backup may lack some current tokens, or give them fewer permissions. `at_risk` returns
-    // those that the restore keeps only if an agent uses them. If there are any, ask all agents for
-    // an up-to-date list of the tokens that they use.
+    // A token is at risk if the backup lacks it or gives it fewer permissions, and the restore
+    // keeps it only if an agent uses it.
     let tokens_at_risk = at_risk(&current, restored, &usage);
     let mut unreported = Unreported::Agents(Vec::new());
     if !tokens_at_risk.is_empty() {
@@ -98,9 +87,7 @@ pub(crate) async fn keep(
             Ok(_) | Err(ClusterError::UnknownRequest) => {}
             Err(error) => return Err(error),
         }
-        // The restore must not delete an ACL token that an agent uses, so we have just waited for
-        // the agents to report their tokens. A new token may have been created and put to use
-        // during that wait, so read the ACL tables again.
+        // A new token may have been created and put to use during the wait for the agents' reports.
         current = read_tables(cluster, caller).await?;
         usage.copied = copied_ids(&current);
     }
@@ -118,16 +105,10 @@ pub(crate) async fn keep(
     Ok(Some(changes))
 }
 
-/// Returns true if the restore could lock out an agent that has not reported which ACL tokens it
-/// uses.
-///
-/// The backup may lack a current token, or give it fewer permissions. The restore protects some of
-/// these tokens only if an agent has reported using them. If such a token remains unreported, it
-/// could belong to an agent that did not answer.
+/// Returns true if the restore would remove or weaken an ACL token that no agent has reported. Such
+/// a token could belong to an agent that did not answer.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
-    // `at_risk` returns the ACL tokens that the restore would remove or weaken. Take out the tokens
-    // that are replicated from the primary datacenter (`usage.copied`), because replication brings
-    // them back.
+    // Tokens that are copied from the primary datacenter are safe: replication brings them back.
     let mut tokens_still_at_risk = at_risk(current, restored, usage);
     let copied = usage
         .copied
@@ -139,12 +120,9 @@ fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse)
     !tokens_still_at_risk.is_empty()
 }
 
-/// Logs warnings about ACL tokens after a restore. The same facts are in the restore's result, but
-/// not every HTTP client asks for that result.
-///
-/// A restore keeps some tokens only if an agent reports them as in use, so an agent that did not
-/// report may have lost its token. One warning lists those agents. Further warnings name tokens
-/// that still work although the restore has removed their auth method.
+/// After a restore, warns of agents that did not report their ACL tokens, and of tokens that have
+/// lost their auth method. The restore's result has the same facts, but not every HTTP client asks
+/// for it.
 pub(crate) fn log_warnings(changes: &TokenChanges) {
     const NAMED_MAX: usize = 20;
     if !changes.unreported_agents.is_empty() {
@@ -190,9 +168,8 @@ async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables
 /// The agents that were asked which ACL tokens they use, but have not answered.
 enum Unreported {
     Agents(Vec<UnreportedAgent>),
-    /// Before a restore, all agents are asked which ACL tokens they use. This variant means that we
-    /// cannot tell which agents have replied, because the servers run an older version of Tribune
-    /// that does not track the replies.
+    /// The servers run an older version of Tribune, which does not track which agents have
+    /// answered.
     Unknown,
 }
 
@@ -212,9 +189,8 @@ async fn await_reports(
         }
         outcome => outcome?,
     };
-    // The restore needs to know which ACL tokens each agent uses, so that it can keep them.
-    // `AskForTokens` has asked the agents by a gossip event. Ask this agent directly too, because
-    // it receives no events if gossip is disabled.
+    // `AskForTokens` reaches the agents by a gossip event. Ask this agent directly too, because it
+    // receives no events if gossip is disabled.
     access.report_request.notify_one();
     let mut deadline = Instant::now() + TOKEN_REPORT_WAIT_MAX;
     let first_term = cluster.status().term;

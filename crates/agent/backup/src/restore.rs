@@ -1,6 +1,9 @@
-//! Restores a cluster from a backup archive, in two phases. First this agent reads and checks the
-//! whole archive, and keeps its rows in temporary files. Only then does it upload them to the Raft
-//! log, in *parts*. A last log entry replaces the cluster's data with the uploaded rows.
+//! Restores a cluster from a backup archive, in two phases. First `CheckedArchive::read` checks the
+//! whole archive, and keeps its rows in temporary files. Only then does `restore` upload them to
+//! the Raft log, in *parts*. A last log entry replaces the cluster's data with the uploaded rows.
+//!
+//! A *level* is a version of the data format. *Standby* is the mode in which a cluster accepts no
+//! writes except restores; a migration from Consul requires it.
 //!
 //! Invariant: the temporary files have no name, so that a crash leaves nothing behind.
 
@@ -32,15 +35,14 @@ const PART_BYTES: usize = 256 << 10;
 /// A restore sorts rows into groups by `Row::rank`, and restores one group after another. Each
 /// group stays in memory up to this many bytes, and moves to a temporary file beyond that.
 const MEMORY_BYTES_MAX: usize = 2 << 20;
-/// A restore writes the backup to the cluster as a series of Raft log entries. If one of these
-/// writes fails because the cluster has no leader or is overloaded, the restore repeats it for up
-/// to this long.
+/// How long a restore retries a write that fails because the cluster has no leader or is
+/// overloaded.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a restore waits for all servers to announce support for the data format that the
 /// archive needs. That announcement can lag behind the upgrade of the last server.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-const EARLIER_VERSION: &str = "a server runs an older version, which cannot restore: upgrade it";
+const OLDER_SERVER: &str = "a server runs an older version, which cannot restore: upgrade it";
 
 /// The rows of an archive that has passed its checks.
 pub struct CheckedArchive {
@@ -96,7 +98,7 @@ impl CheckedArchive {
             || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, directory));
         let mut files_by_rank = SortedMap::new();
         let mut encoded_row = Vec::new();
-        let mut row_count = 0;
+        let mut non_acl_row_count = 0;
         let mut has_acl = false;
         let mut level = None;
         let mut unusable_methods = 0;
@@ -118,7 +120,7 @@ impl CheckedArchive {
                 }
                 return Ok(());
             }
-            row_count += 1;
+            non_acl_row_count += 1;
             row.put(&mut encoded_row);
             let file = files_by_rank.entry(row.rank()).or_insert_with(new_file);
             let written = file.write_all(&encoded_row);
@@ -139,7 +141,7 @@ impl CheckedArchive {
             RestoreScope::All(_) => {}
             RestoreScope::Acl(_) => report.keep_acl().map_err(io::Error::other)?,
             RestoreScope::Keys(prefix) => report
-                .keep_keys(&prefix.to_string(), row_count)
+                .keep_keys(&prefix.to_string(), non_acl_row_count)
                 .map_err(io::Error::other)?,
         }
         if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
@@ -218,7 +220,7 @@ impl CheckedArchive {
         if self.has_acl {
             // Use a harmless ACL write to test whether all servers run a version that supports
             // ACLs. If one does not, the leader refuses the write, and the restore stops here.
-            write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
+            propose_with_retries(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
         }
         if let Some(level) = self.level {
             await_level(cluster, caller, level).await?;
@@ -238,23 +240,14 @@ impl CheckedArchive {
             let acl_rows = Box::new(io::Cursor::new(encode_acl_rows(&self.acl)));
             let total_bytes = send_parts(cluster, options, id, acl_offset, acl_rows).await?;
             if self.needs_standby {
-                // A restore that is part of a migration from Consul may run only while the cluster
-                // is in standby, the mode in which it accepts no writes except restores. The
-                // cluster could leave standby right after this check. That is safe, because it then
-                // discards the uploaded rows, and the restore fails.
+                // The cluster could leave standby right after this check. That is safe, because it
+                // then discards the uploaded rows, and the restore fails.
                 require_standby(cluster, caller).await?;
             }
             Ok(total_bytes)
         };
-        match upload.await {
-            Ok(total_bytes) => {
-                let finish = BackupCommand::Finish {
-                    id,
-                    bytes: total_bytes,
-                    scope: self.scope,
-                };
-                write(cluster, options, Command::Backup(finish)).await?
-            }
+        let total_bytes = match upload.await {
+            Ok(total_bytes) => total_bytes,
             Err(error) => {
                 // Tell the leader to discard the rows that were uploaded so far. If this request
                 // fails, the leader discards them later by itself.
@@ -267,15 +260,19 @@ impl CheckedArchive {
                     error => error,
                 });
             }
-        }
+        };
+        let finish = BackupCommand::Finish {
+            id,
+            bytes: total_bytes,
+            scope: self.scope,
+        };
+        propose_with_retries(cluster, options, Command::Backup(finish)).await?;
 
         if let Some(changes) = &self.report.tokens {
             kept_tokens::log_warnings(changes);
         }
-        // A restore does not end standby, the mode in which the cluster refuses ordinary writes. So
-        // warn the user if the cluster is in standby, unless the user asked for a restore in that
-        // mode. If the mode cannot be read, leave out the warning, because the restore itself has
-        // succeeded.
+        // A restore does not end standby, so warn a user who may not expect that mode. If the mode
+        // cannot be read, leave out the warning, because the restore itself has succeeded.
         self.report.is_in_standby =
             !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
         Ok(self.report)
@@ -398,7 +395,7 @@ async fn await_level(
         let (reason, time_max) = match cluster.read(query::system(), ReadOptions::of(caller)).await
         {
             Ok(info) if info.servers.iter().all(|server| server.level >= level) => return Ok(()),
-            Ok(_) => (EARLIER_VERSION.to_owned(), LEVEL_TIME_MAX),
+            Ok(_) => (OLDER_SERVER.to_owned(), LEVEL_TIME_MAX),
             Err(error) => (error.to_string(), RETRY_TIME_MAX),
         };
         if began.elapsed() >= time_max {
@@ -433,7 +430,7 @@ async fn send_parts(
             return Ok(offset);
         }
         let next_offset = offset + bytes.len() as u64;
-        write(
+        propose_with_retries(
             cluster,
             options,
             Command::Backup(BackupCommand::Part { id, offset, bytes }),
@@ -445,7 +442,7 @@ async fn send_parts(
 }
 
 /// Proposes one command of a restore, and retries it while the failure may be temporary.
-async fn write(
+async fn propose_with_retries(
     cluster: &dyn Cluster,
     options: &Write,
     command: Command,
@@ -455,16 +452,15 @@ async fn write(
     loop {
         // Each arm either returns, or yields the reason for another attempt.
         let retry_reason = match cluster.propose(command.clone(), options.clone()).await {
-            // The cluster refuses the command until all servers have announced that they support
-            // its data format. That announcement can lag a little behind an upgrade, so keep
-            // retrying for `LEVEL_TIME_MAX`.
+            // The servers' announcement that they support a data format can lag a little behind an
+            // upgrade.
             Ok(Outcome::Refused(refusal @ Refusal::Level { .. }))
                 if began.elapsed() < LEVEL_TIME_MAX =>
             {
                 refusal.to_string()
             }
             Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
-                return Err(RestoreError::Unchanged(EARLIER_VERSION.to_owned()));
+                return Err(RestoreError::Unchanged(OLDER_SERVER.to_owned()));
             }
             Ok(Outcome::Refused(refusal @ Refusal::ResultUnknown)) => refusal.to_string(),
             Ok(Outcome::Refused(Refusal::Restore(reason)))

@@ -1,5 +1,8 @@
-//! Scheduled backups. Every server runs this task, but only the leader makes backups. The time of
-//! the last backup is replicated, so that the next leader continues the schedule.
+//! Scheduled backups. Every server runs this task, but only the leader makes backups.
+//!
+//! The cluster stores a `Schedule` with the backup interval and the time of the last backup, so
+//! that the next leader can continue it. `run` drives three loops: `make_backups` makes the backups
+//! and updates that schedule, while `warn_if_late` and `warn_if_none` only read it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,51 +70,42 @@ fn add_gauges(server: &Server, gauges: &mut Vec<ComputedGauge>) {
     add("backup.late", schedule.is_late(wall_ms()).into());
 }
 
-/// While this server leads, makes each backup that is due, and updates the replicated schedule.
+/// While this server leads, makes each backup that is due, and updates the stored schedule.
 async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, long_work: &Handle) {
     // The metric `backup.failed`. It is created at the first failure, so a server on which no
     // backup has failed does not report it.
     let mut failure_counter = None;
     let mut leader_changes = server.watch_leader();
     let mut prepared_config = None::<BackupConfig>;
-    let mut not_before = Instant::now();
+    let mut next_attempt_at = Instant::now();
     loop {
         let runtime_config = configs.borrow().clone();
         let config = &runtime_config.backup;
         if prepared_config.as_ref() != Some(config) {
             destination::prepare(config).await;
             prepared_config = Some(config.clone());
-            not_before = Instant::now();
+            next_attempt_at = Instant::now();
         }
         let stored = server.view().backup_schedule();
         let interval_ms = whole_ms(config.interval);
-        // The cluster stores a backup schedule, from which the leader can tell that a backup is
-        // overdue. Delete that schedule only if the operator has explicitly set the interval to
-        // "0s".
-        //
-        // A missing `backup` block is not enough, because the operator may have configured backups
-        // on the other servers and forgotten this one. The schedule then stays, so that this server
-        // warns about overdue backups while it is the leader.
+        // Delete the stored schedule only if the interval is explicitly "0s". A missing `backup`
+        // block may be an oversight on this one server, which should then still warn about overdue
+        // backups while it leads.
         let must_delete_schedule = interval_ms == 0 && is_leader_with_schedule(server);
         if !needs_timer(config, must_delete_schedule) {
-            await_change(configs, config, &mut leader_changes).await;
+            await_config_or_leader_change(configs, config, &mut leader_changes).await;
             continue;
         }
 
         let is_due = stored
             .as_ref()
             .is_none_or(|schedule| schedule.is_due(wall_ms(), interval_ms));
-        // The cluster stores the backup interval and the time of the last backup, so that a new
-        // leader knows when the next backup is due. Compute the new value of that stored schedule,
-        // and make a backup if one is due. `None` deletes the schedule.
+        // The new value of the stored schedule. `None` deletes it.
         let updated = if !server.status().is_leader {
-            // This server is not the leader, so it leaves the stored backup schedule as it is.
             stored.clone()
         } else if interval_ms == 0 {
             None
-        } else if Instant::now() < not_before {
-            // This server has recently attempted a backup, and it is too early for the next one.
-            // Leave the stored backup schedule as it is.
+        } else if Instant::now() < next_attempt_at {
             stored.clone()
         } else if is_due {
             let began = Instant::now();
@@ -121,19 +115,13 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
                 }
                 () = config_changed(configs, config) => continue,
             };
-            let has_failed = !schedule.error.is_empty();
-            if has_failed {
+            if has_failed(&schedule) {
                 let register = || registry.counter("backup.failed", Vec::new());
                 failure_counter.get_or_insert_with(register).incr();
             }
             // Also remember locally when the next backup may start. Otherwise, if the cluster
             // failed to record this attempt, the next one would start immediately.
-            let pause = if has_failed {
-                config.interval.min(RETRY_PAUSE_MAX)
-            } else {
-                config.interval
-            };
-            not_before = began + pause;
+            next_attempt_at = began + pause_after(&schedule, config);
             Some(Arc::new(schedule))
         } else {
             // No backup is due. Only copy the configured interval into the stored schedule, in case
@@ -153,7 +141,21 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
     }
 }
 
-/// Replaces the replicated schedule, or deletes it if `schedule` is `None`. Only logs a failure.
+/// Whether the backup attempt that resulted in `schedule` has failed.
+fn has_failed(schedule: &Schedule) -> bool {
+    !schedule.error.is_empty()
+}
+
+/// Returns the time from the start of the backup attempt that resulted in `schedule` to the next.
+fn pause_after(schedule: &Schedule, config: &BackupConfig) -> Duration {
+    if has_failed(schedule) {
+        config.interval.min(RETRY_PAUSE_MAX)
+    } else {
+        config.interval
+    }
+}
+
+/// Replaces the stored schedule, or deletes it if `schedule` is `None`. Only logs a failure.
 async fn store_schedule(server: &Server, schedule: Option<Arc<Schedule>>) {
     let command = Command::Backup(BackupCommand::Schedule(schedule));
     let error = match server.propose(command, Write::of_server()).await {
@@ -179,12 +181,9 @@ async fn config_changed(configs: &Configs, config: &BackupConfig) {
     }
 }
 
-/// Waits until the backup configuration or the cluster's leader changes.
-///
-/// The background loops for backups sleep here while backups are disabled on this server. They must
-/// wake up after an election, because a new leader may have to delete the backup schedule that the
-/// cluster stores, or warn that a backup is overdue.
-async fn await_change(
+/// Waits until the backup configuration or the cluster's leader changes. Even with backups
+/// disabled, a new leader may have to delete the stored schedule, or warn that a backup is overdue.
+async fn await_config_or_leader_change(
     configs: &Configs,
     config: &BackupConfig,
     leader_changes: &mut watch::Receiver<()>,
@@ -199,12 +198,8 @@ fn is_leader_with_schedule(server: &Server) -> bool {
     server.status().is_leader && server.view().backup_schedule().is_some()
 }
 
-/// Returns true if a background loop for backups must keep waking up on a timer. If this is false,
-/// the loop can sleep until the configuration or the leader changes.
-///
-/// A timer is needed while backups are enabled. A loop can also ask for one with
-/// `must_handle_schedule`, if it has work left while backups are off, such as deleting the backup
-/// schedule that the cluster still stores.
+/// Returns true if a backup loop must keep waking up on a timer: while backups are enabled, or
+/// while the loop has work left on the stored schedule, such as deleting it.
 fn needs_timer(config: &BackupConfig, must_handle_schedule: bool) -> bool {
     is_on(config) || must_handle_schedule
 }
@@ -283,7 +278,7 @@ async fn warn_if_late(server: &Server, configs: &Configs) {
         let config = configs.borrow().backup.clone();
         if !needs_timer(&config, is_leader_with_schedule(server)) {
             was_late = false;
-            await_change(configs, &config, &mut leader_changes).await;
+            await_config_or_leader_change(configs, &config, &mut leader_changes).await;
             continue;
         }
 

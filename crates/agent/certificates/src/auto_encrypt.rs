@@ -41,9 +41,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 const SILENT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The minimum time between two renewals. With a wrong clock, every certificate would look due.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
-/// Before the agent renews its certificate, it waits for a random time between one and two times
-/// this long. All agents may need a renewal at once, as when the CA's root changes, and the wait
-/// spreads their requests out.
+/// The shortest random pause before a certificate is renewed. All agents may need a renewal at
+/// once, as when the CA's root changes.
 const RANDOM_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause between two queries for the CA roots.
 const ROOTS_PAUSE: Duration = Duration::from_secs(1);
@@ -93,9 +92,8 @@ impl AutoEncrypt {
         // have changed since the saved one was issued.
         self.own.0.send_replace(self.saved_certificate());
 
-        // If this machine's clock is behind, a new certificate may not be valid yet. `early` holds
-        // such a certificate until it becomes valid, and the agent meanwhile keeps using its
-        // current one.
+        // Holds a new certificate that is not valid yet by this machine's clock. The agent
+        // meanwhile keeps using its current one.
         let mut early = EarlyCertificate::default();
         let mut has_warned = false;
         loop {
@@ -119,12 +117,9 @@ impl AutoEncrypt {
                 () = self.port.certificate_refused.notified() => {}
                 () = self.await_token_loss() => {}
             }
-            // Pause for a random time before requesting the next certificate. All agents learn of a
-            // new CA root at once, and should not all ask together. The pause also prevents a busy
-            // loop if a server keeps refusing this agent's certificates.
-            let [random_byte] = random_bytes();
-            let random_fraction = f64::from(random_byte) / 256.0;
-            sleep(RANDOM_PAUSE_MIN.mul_f64(1.0 + random_fraction)).await;
+            // The random pause spreads out the requests of all agents. It also prevents a busy loop
+            // if a server keeps refusing this agent's certificates.
+            sleep(random_pause()).await;
         }
     }
 
@@ -145,9 +140,8 @@ impl AutoEncrypt {
         let mut logged_reason = String::new();
         while let Err(error) = self.request(early).await {
             if delay > SILENT_DELAY_MAX && logged_reason != error.reason() {
-                // While a cluster starts, it is normal that an agent has to wait for its first
-                // certificate, so log that only as information. Other failures are warnings. That
-                // includes a failed renewal, because the current certificate will expire.
+                // Waiting for the first certificate is normal while a cluster starts. A failed
+                // renewal deserves a warning, because the current certificate will expire.
                 let awaits_first_certificate =
                     error.is_cluster_not_ready() && self.own.0.borrow().is_none();
                 if awaits_first_certificate {
@@ -224,9 +218,8 @@ impl AutoEncrypt {
     /// Waits until the servers do not know the agent's ACL token, for example because they have
     /// lost their data.
     ///
-    /// The caller then requests a new certificate, as a way to get the token back. If the setting
-    /// `auto_encrypt.token` is used, the servers treat that request as the enrolment of a new node,
-    /// and create the node's ACL token along with the certificate.
+    /// With `auto_encrypt.token`, requesting a certificate then gets the token back: the servers
+    /// enrol the agent as a new node, and create its ACL token along with the certificate.
     async fn await_token_loss(&self) {
         loop {
             sleep(RETRY_DELAY_MAX).await;
@@ -280,6 +273,13 @@ impl AutoEncrypt {
         let data_dir = self.config.role.data_dir.as_ref()?;
         Some(data_dir.join(FILE))
     }
+}
+
+/// Returns a random time between one and two times `RANDOM_PAUSE_MIN`.
+fn random_pause() -> Duration {
+    let [random_byte] = random_bytes();
+    let random_fraction = f64::from(random_byte) / 256.0;
+    RANDOM_PAUSE_MIN.mul_f64(1.0 + random_fraction)
 }
 
 /// Waits until the certificate must be renewed, which is when half of its lifetime has passed. It

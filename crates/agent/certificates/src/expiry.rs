@@ -1,5 +1,9 @@
 //! Lists the certificates that an agent uses, and warns before one of them expires. The warning
 //! goes to the log and into a gossip tag, from which the leader adds a note to the node's health.
+//!
+//! The `of_*` functions list the certificates of one source each. Three loops check such lists:
+//! `warn` for an agent, `warn_in_log` for `tribune lb`, and `warn_of_store` for files that are
+//! reloaded whenever they change.
 
 use std::collections::HashSet;
 use std::fs;
@@ -101,17 +105,17 @@ pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
 /// load balancer with a routing table), this lists only CAs. Its server certificates are handled
 /// separately, because they are reloaded whenever their files change.
 pub fn of_balancer(config: &BalancerConfig) -> Vec<UsedCertificate> {
-    let mut instance_files = TlsFiles {
+    let mut balancer_files = TlsFiles {
         ca_file: optional_path(&config.balancer().instance_ca_file),
         ..TlsFiles::default()
     };
-    let mut client_files = TlsFiles::default();
+    let mut client_ca_files = TlsFiles::default();
     match config {
         BalancerConfig::Plain(balancer) => {
-            instance_files.cert_file = optional_path(&balancer.cert_file)
+            balancer_files.cert_file = optional_path(&balancer.cert_file)
         }
         BalancerConfig::FrontDoor(door) => {
-            client_files.ca_file = door
+            client_ca_files.ca_file = door
                 .settings
                 .tls
                 .client_ca_file
@@ -119,8 +123,8 @@ pub fn of_balancer(config: &BalancerConfig) -> Vec<UsedCertificate> {
                 .and_then(optional_path);
         }
     }
-    let mut certificates = of_block("load_balancer", &instance_files);
-    certificates.extend(of_block("load_balancer", &client_files));
+    let mut certificates = of_block("load_balancer", &balancer_files);
+    certificates.extend(of_block("load_balancer", &client_ca_files));
     certificates
 }
 
@@ -228,7 +232,7 @@ fn log_new_warnings(certificates: &[UsedCertificate], warned: &mut Warned) -> Op
         };
         let is_first_in_check = warned.insert(warning.clone());
         if is_first_in_check && !previously_warned.contains(&warning) {
-            log(used, days_left);
+            log_warning(used, days_left);
         }
         first_expiry_s = Some(first_expiry_s.map_or(expiry_s, |first_s| first_s.min(expiry_s)));
     }
@@ -310,7 +314,7 @@ pub async fn warn(tls: Arc<AgentTls>, announce: impl Fn(Option<String>) -> Task)
     }
 }
 
-fn log(certificate: &UsedCertificate, days: i64) {
+fn log_warning(certificate: &UsedCertificate, days: i64) {
     let UsedCertificate {
         usage, file, info, ..
     } = certificate;

@@ -54,6 +54,7 @@ pub struct LoadBalancers {
 #[derive(Clone, Copy)]
 pub enum Owner<'a> {
     Agent(&'a RuntimeConfig),
+    /// The command `tribune lb`.
     Command {
         balancers: &'a [BalancerConfig],
         place: &'a Location,
@@ -113,16 +114,16 @@ impl LoadBalancers {
         // if no other balancer wants it.
         configs.order_by_key(|config| config.balancer().is_optional);
         let running_configs = self.running.iter().map(|running| &running.setup.config);
-        let reused_sockets = socket_reuse::assign(running_configs, &configs);
+        let socket_assignments = socket_reuse::assign(running_configs, &configs);
         let mut prepared = Vec::new();
-        for (config, old_listeners) in configs.into_iter().zip(reused_sockets) {
+        for (config, reused_sockets) in configs.into_iter().zip(socket_assignments) {
             let is_optional = config.balancer().is_optional;
             let time_max = if is_optional {
                 time_max.min(ENDING_TIME_OPTIONAL)
             } else {
                 time_max
             };
-            let preparing = self.prepare_one(config, &old_listeners, owner, time_max, &prepared);
+            let preparing = self.prepare_one(config, &reused_sockets, owner, time_max, &prepared);
             match preparing.await {
                 Ok(next) => prepared.push(next),
                 Err(error) if is_optional => tracing::warn!(
@@ -136,19 +137,19 @@ impl LoadBalancers {
         Ok(Prepared(prepared))
     }
 
-    /// Prepares one balancer. For each of its addresses, `old_listeners` names the running listener
-    /// whose socket it reuses, if there is one.
+    /// Prepares one balancer. For each of its addresses, `reused_sockets` names the socket that it
+    /// takes over from a running balancer, if there is one.
     async fn prepare_one(
         &self,
         config: BalancerConfig,
-        old_listeners: &[Option<ListenerPosition>],
+        reused_sockets: &[Option<ListenerPosition>],
         owner: Owner<'_>,
         time_max: Duration,
-        others: &[PreparedBalancer],
+        already_prepared: &[PreparedBalancer],
     ) -> Result<PreparedBalancer, Failure> {
         let location = owner.location();
         let addresses = config.addresses();
-        let reused_position = self.reusable_position(&config, old_listeners, others);
+        let reused_position = self.reusable_position(&config, reused_sockets, already_prepared);
         let running = reused_position.and_then(|position| self.running.get(position));
         let settings = if running.is_some_and(|running| running.is_current(&config, &location)) {
             None
@@ -158,8 +159,8 @@ impl LoadBalancers {
         };
 
         let mut sockets = Vec::new();
-        for (address, old_listener) in addresses.into_iter().zip(old_listeners) {
-            let socket = match old_listener.and_then(|listener| self.socket_of(listener)) {
+        for (address, reused) in addresses.into_iter().zip(reused_sockets) {
+            let socket = match reused.and_then(|position| self.socket_of(position)) {
                 Some(socket) => socket.try_clone()?,
                 None => self.open(address, &config, owner, time_max).await?,
             };
@@ -176,26 +177,25 @@ impl LoadBalancers {
         })
     }
 
-    /// During a reload, finds a running balancer that can be updated to `config`, and returns its
-    /// position in `self.running`. It must own one of `old_listeners`, because a balancer that is
-    /// updated may keep accepting connections on the socket that it has.
+    /// During a reload, finds a running balancer that can be updated to `config` and is not reused
+    /// yet, and returns its position in `self.running`.
     ///
-    /// `others` are the balancers of the new configuration that have been prepared so far. A
-    /// running balancer is skipped if one of them already reuses it.
+    /// It must own one of `reused_sockets`, because a balancer that is updated may keep accepting
+    /// connections on the socket that it has.
     fn reusable_position(
         &self,
         config: &BalancerConfig,
-        old_listeners: &[Option<ListenerPosition>],
-        others: &[PreparedBalancer],
+        reused_sockets: &[Option<ListenerPosition>],
+        already_prepared: &[PreparedBalancer],
     ) -> Option<usize> {
         for (position, running) in self.running.iter().enumerate() {
-            let is_taken = others
+            let is_taken = already_prepared
                 .iter()
                 .any(|other| other.reused_position == Some(position));
-            let shares_socket = old_listeners
+            let shares_socket = reused_sockets
                 .iter()
                 .flatten()
-                .any(|listener| listener.balancer == position);
+                .any(|socket| socket.balancer == position);
             if !is_taken && shares_socket && is_same_kind(&running.setup.config, config) {
                 return Some(position);
             }
@@ -253,10 +253,9 @@ impl LoadBalancers {
         {
             let reused =
                 reused_position.and_then(|position| old_balancers.get_mut(position)?.take());
-            // `apply` changes the reused balancer, or else starts a new one and stores it here.
             let mut balancer = reused.map(|running| running.balancer);
             if let Some(settings) = settings
-                && let Err(error) = self.apply(settings, &mut balancer, &setup.sockets)
+                && let Err(error) = self.change_or_start(settings, &mut balancer, &setup.sockets)
             {
                 failures.push(format!("{}: {error}", setup.name()));
             }
@@ -269,9 +268,8 @@ impl LoadBalancers {
         self.draining.forget_finished();
         for running in old_balancers.into_iter().flatten() {
             let stopping = running.balancer.stop();
-            // The stopped balancer may hold locks in the cluster, for example while it orders a TLS
-            // certificate. Waiting for their release could delay the reload. Dropping the task
-            // releases them in the background instead.
+            // Dropping the task releases the stopped balancer's locks in the cluster (such as for
+            // ordering a TLS certificate) in the background. Waiting could delay the reload.
             drop(stopping.release_locks);
             self.draining.add(stopping.listeners);
         }
@@ -282,9 +280,8 @@ impl LoadBalancers {
         }
     }
 
-    /// Returns, for each running load balancer, a handle through which the HTTP API reads its
-    /// status. The handles are in the order in which the API lists the balancers: first those
-    /// without a route table, then those with one.
+    /// Returns the handles through which the HTTP API reads the status of the running balancers.
+    /// The API lists them in this order: first those without a route table, then those with one.
     fn running_observers(&self) -> Vec<Box<dyn Observer>> {
         let mut in_status_order: Vec<_> = self.running.iter().collect();
         in_status_order.order_by_key(|running| running.setup.description().has_route_table);
@@ -294,8 +291,8 @@ impl LoadBalancers {
             .collect()
     }
 
-    /// Changes a running balancer, or starts one.
-    fn apply(
+    /// Changes the running `balancer`. If there is none, starts one and stores it there.
+    fn change_or_start(
         &mut self,
         settings: PreparedSettings,
         balancer: &mut Option<Balancer>,

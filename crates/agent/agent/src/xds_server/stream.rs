@@ -85,9 +85,8 @@ impl Streams {
         let protocol = Protocol::of_path(head.uri.path());
         let caller = access::caller(&Params::parse(""), &head.headers);
         boxed(async move {
-            // The async block below sets these two variables, unless it fails first. `id` names the
-            // client in the log. `sender` writes the response's body, once the headers have been
-            // sent.
+            // For reporting the final status: the client's name in the log, and the writer of the
+            // response's body. Both stay unset if the block below fails early.
             let mut id = String::new();
             let mut sender = None;
             let Err(status) = async {
@@ -109,21 +108,12 @@ impl Streams {
             if is_refused {
                 self.report_refusal(address, &id, &status.message);
             }
-            // Sending the final status fails only if the client has disconnected.
-            if let Some(mut sender) = sender {
-                let _ = sender.send_trailers(status.trailers());
-            } else {
-                let mut head = response_head();
-                head.headers_mut().extend(status.trailers());
-                let ends_stream = true;
-                let _ = respond.send_response(head, ends_stream);
-            }
+            send_final_status(&status, sender, &mut respond);
         })
     }
 
-    /// Logs that an xDS client was refused. Refused clients keep retrying, so at most one refusal
-    /// per `REFUSAL_LOG_PAUSE` is logged as a warning. All other refusals are logged at debug
-    /// level.
+    /// Logs that an xDS client was refused: as a warning at most once per `REFUSAL_LOG_PAUSE`, and
+    /// otherwise at debug level.
     pub fn report_refusal(&self, address: SocketAddr, client: &str, why: &str) {
         let mut last = self
             .last_refusal
@@ -164,9 +154,8 @@ impl Streams {
         let caller = given_token.unwrap_or_else(|| api.security.access.default_token());
         let mut tokens = api.security.access.tokens.subscribe();
         let current_token = caller.clone();
-        // A client without a token of its own uses the agent's default token, and should reconnect
-        // when an operator replaces that token. This future completes at such a replacement. For a
-        // client with its own token, it stays pending.
+        // A client that uses the agent's default token should reconnect when an operator replaces
+        // that token. For a client with its own token, this future stays pending.
         let token_replacement = boxed(async move {
             let _ = tokens
                 .wait_for(|tokens| uses_default && tokens.default != current_token)
@@ -176,16 +165,12 @@ impl Streams {
         let program = node.program.clone();
         let request = ProxyRequest {
             caller: caller.clone(),
-            // If the client has no token of its own, it uses the agent's default token.
-            // `next_caller` then holds a closure that reads the current default token, which is the
-            // token that the client would get if it reconnected.
+            // Reads the token that the client would get if it reconnected.
             next_caller: uses_default.then(|| proxy::default_token(&api)),
-            // A proxy that resumes an earlier stream is already serving traffic. If the agent still
-            // remembers such a proxy, it may let it reconnect even though it has been deregistered
-            // in the meantime.
+            // A proxy that resumes an earlier stream is already serving traffic, so the agent may
+            // let it reconnect even if it has been deregistered in the meantime.
             is_running: first.resumes(),
-            // The xDS protocol makes a client acknowledge every configuration (here called a plan),
-            // so the agent can expect acknowledgments from this proxy.
+            // The xDS protocol makes a client acknowledge every configuration (plan).
             confirms_plans: true,
         };
         let mut session = Session::new(requests.protocol);
@@ -199,9 +184,8 @@ impl Streams {
         requests.count_session(&session)?;
 
         let start = Subject::start(api.clone(), request, node, self.service_slots.clone());
-        // Run `start`, and buffer the client's further requests in the meantime. The `?` returns
-        // only if that buffering fails. `started` is itself a `Result`. It is not unwrapped yet,
-        // because the audit log must record a failed start too.
+        // The `?` applies only to buffering the client's further requests. A failed start is
+        // returned later, because the audit log must record it too.
         let started = requests.during(start).await?;
         tribune_http_api::audit_xds(
             &api,
@@ -233,7 +217,7 @@ impl Streams {
             is_token_replaced: false,
             presence,
             retry_at: None,
-            listens_at: None,
+            early_check_at: None,
         })
     }
 }
@@ -256,9 +240,8 @@ struct Stream<'a> {
     /// If the xDS client has rejected a configuration, the time at which the agent sends it again.
     retry_at: Option<Instant>,
     /// When to run the proxy's health check ahead of its schedule, so that a proxy that has become
-    /// ready gets traffic sooner. This is set to shortly after the proxy accepts a configuration,
-    /// which gives the proxy time to open its listeners.
-    listens_at: Option<Instant>,
+    /// ready gets traffic sooner.
+    early_check_at: Option<Instant>,
 }
 
 impl Stream<'_> {
@@ -295,21 +278,15 @@ impl Stream<'_> {
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
-                    // This mesh proxy connected with the agent's default token, which has since
-                    // been replaced. Once the agent has verified that the new token may run the
-                    // proxy, it stops the updates that use the old token, and we get an `Err` here.
-                    // End the stream, so that the proxy reconnects with the new token.
+                    // The agent has verified that the new default token may run this mesh proxy,
+                    // and has stopped the updates for the old token. Make the proxy reconnect.
                     Err(_) if self.is_token_replaced => return Err(token_replaced()),
                     changed => changed?,
                 },
                 () = &mut self.token_replacement, if !self.is_token_replaced => {
-                    // The client connected with the agent's default token, and that token has just
-                    // been replaced. Unless the client is a mesh proxy, end the stream, so that the
-                    // client reconnects and uses the new token.
-                    //
-                    // A mesh proxy could not reconnect if the new token lacks `service:write`, and
-                    // would then miss changes of intentions. So its stream stays open until the
-                    // agent has verified that the new token has this permission.
+                    // End the stream, so that the client reconnects with the new default token. A
+                    // mesh proxy stays until that token is known to have `service:write`, or it
+                    // might fail to reconnect and miss changes of intentions.
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }
@@ -324,14 +301,12 @@ impl Stream<'_> {
                     self.retry_at = None;
                     self.session.retry_rejected();
                 }
-                () = until(self.listens_at) => {
-                    self.listens_at = None;
+                () = until(self.early_check_at) => {
+                    self.early_check_at = None;
                     self.subject.report_listening().await;
                 }
             }
-            // The xDS client may have changed which services it requests. Start watching the
-            // configuration and instances of any new services, and stop watching those that it has
-            // dropped.
+            // The xDS client may have changed which services it requests.
             self.subject.follow(&self.session)?;
         }
     }
@@ -361,7 +336,7 @@ impl Stream<'_> {
                 }
             }
             Some(Reaction::Accepted(kind)) if client.is_proxy && kind.may_open_ports() => {
-                self.listens_at = Some(Instant::now() + LISTEN_DELAY);
+                self.early_check_at = Some(Instant::now() + LISTEN_DELAY);
             }
             _ => {}
         }
@@ -392,6 +367,23 @@ async fn send(sender: &mut SendStream<Bytes>, mut frame: Bytes) -> Result<(), St
         sender.send_data(part, ends_stream)?;
     }
     Ok(())
+}
+
+/// Ends a gRPC call with `status`: in the trailers if the response has begun, and otherwise in the
+/// headers. Errors are ignored, because sending fails only if the client has disconnected.
+fn send_final_status(
+    status: &Status,
+    sender: Option<SendStream<Bytes>>,
+    respond: &mut SendResponse<Bytes>,
+) {
+    if let Some(mut sender) = sender {
+        let _ = sender.send_trailers(status.trailers());
+    } else {
+        let mut head = response_head();
+        head.headers_mut().extend(status.trailers());
+        let ends_stream = true;
+        let _ = respond.send_response(head, ends_stream);
+    }
 }
 
 fn token_replaced() -> Status {

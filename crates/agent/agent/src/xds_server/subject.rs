@@ -4,6 +4,9 @@
 //! A client is either a mesh proxy, which has one subscription to its whole configuration, or a
 //! *direct* client, which has one subscription for each service that it asks for. Each subscription
 //! turns its updates into a snapshot of xDS resources, and the stream sends all snapshots combined.
+//!
+//! After `Subject::start`, the stream repeats three steps: `follow` adjusts the subscriptions to
+//! the client's requests, `snapshot` returns what to send, and `changed` waits for updates.
 
 use std::collections::BTreeSet;
 use std::future::{pending, poll_fn};
@@ -32,8 +35,7 @@ use super::status::{Code, Status};
 /// proxies, such as gRPC programs.
 pub(super) const SERVICES_MAX: usize = 65_536;
 /// The most services that one xDS stream may subscribe to, if the client is Envoy or has sent a
-/// wildcard request for clusters. These clients may need every service in the catalog, so their
-/// limit is high. All other clients have the lower limit `NAMED_SERVICES_MAX`.
+/// wildcard request for clusters. These clients may need every service in the catalog.
 const SERVICES_PER_STREAM_MAX: usize = 8192;
 /// The most services that one xDS stream may subscribe to if its client requests each service by
 /// name, as a gRPC program does. Each service takes about 40 kB of memory.
@@ -48,14 +50,12 @@ pub(super) struct Subject {
     caller: Caller,
     /// The id that the client gives itself. For a mesh proxy, it is the id of its registration.
     id: String,
-    /// The state of an xDS client that connects to services directly, such as a gRPC program. It is
-    /// `None` if the client is a mesh proxy.
+    /// `None` if the xDS client is a mesh proxy.
     direct: Option<Direct>,
-    /// The subscriptions that deliver updates for this xDS stream, one per service, keyed by the
-    /// service's name. A mesh proxy has a single subscription, keyed by the proxy's id.
-    sources: SortedMap<String, UpdateSource>,
-    /// A cache of the combined xDS resources of all entries in `sources`. Any change resets it to
-    /// `None`.
+    /// Keyed by the name of the service. A mesh proxy has a single subscription, keyed by its id.
+    subscriptions: SortedMap<String, Subscription>,
+    /// A cache of the combined xDS resources of all entries in `subscriptions`. Any change resets
+    /// it to `None`.
     snapshot: Option<Snapshot>,
     /// The times in `Inputs` are counted from this moment.
     started: Instant,
@@ -68,8 +68,7 @@ pub(super) struct Subject {
 /// gRPC program or an Envoy outside the mesh.
 struct Direct {
     client: DirectClient,
-    /// True if the xDS client is Envoy. Envoy may need every service in the catalog, so it is
-    /// allowed more subscriptions than a gRPC program that names each service it calls.
+    /// Envoy is allowed more subscriptions than a gRPC program.
     is_envoy: bool,
     /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
     /// for clusters. If the list is empty, it receives every service that its token may read.
@@ -92,16 +91,15 @@ struct Direct {
 }
 
 /// One subscription, to the configuration of a proxy or to one service.
-struct UpdateSource {
+struct Subscription {
     updates: Updates,
     /// The data that has arrived on `updates` so far, such as routes, certificates and service
     /// instances.
     inputs: Inputs,
     /// The xDS resources that were computed from `inputs`.
     snapshot: Snapshot,
-    /// All xDS clients together may hold at most `SERVICES_MAX` subscriptions to services, and each
-    /// subscription holds one permit of a shared semaphore. This is `None` for a mesh proxy,
-    /// because a proxy subscribes to its own configuration and not to individual services.
+    /// This subscription's share of `SERVICES_MAX`. It is `None` for a mesh proxy, which does not
+    /// subscribe to individual services.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -119,15 +117,16 @@ impl Subject {
         let is_registered_proxy = registered.is_some_and(|row| !row.kind.is_empty());
         let is_grpc = node.is_grpc();
         let caller = request.caller.clone();
-        let mut sources = SortedMap::new();
+        let mut subscriptions = SortedMap::new();
         let mut direct = None;
-        if !is_grpc && (node.is_proxy || is_registered_proxy) {
+        let is_mesh_proxy = !is_grpc && (node.is_proxy || is_registered_proxy);
+        if is_mesh_proxy {
             access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
             let updates = updater::of_registered(api.mesh(), node.id.clone(), request).await?;
             let no_slot = None;
-            sources.insert(
+            subscriptions.insert(
                 node.id.clone(),
-                UpdateSource::new(updates, is_grpc, no_slot),
+                Subscription::new(updates, is_grpc, no_slot),
             );
         } else {
             access::refuse_blocked(&api, "/v1/health/service/")?;
@@ -152,7 +151,7 @@ impl Subject {
             caller,
             id: node.id,
             direct,
-            sources,
+            subscriptions,
             snapshot: None,
             started: Instant::now(),
             last_problem: String::new(),
@@ -171,8 +170,8 @@ impl Subject {
                 .direct
                 .as_ref()
                 .is_some_and(Direct::waits_for_service_list);
-            for source in self.sources.values() {
-                combined.extend(&source.snapshot);
+            for subscription in self.subscriptions.values() {
+                combined.extend(&subscription.snapshot);
             }
             if let Some(direct) = &self.direct {
                 combined.keep_clusters(&direct.clusters);
@@ -194,18 +193,15 @@ impl Subject {
     }
 
     pub fn warnings(&self) -> Vec<String> {
-        self.sources
+        self.subscriptions
             .values()
-            .flat_map(|source| source.inputs.warnings())
+            .flat_map(|subscription| subscription.inputs.warnings())
             .take(WARNINGS_MAX)
             .collect()
     }
 
-    /// Subscribes to the services that the xDS client currently requests in `session`, and
-    /// unsubscribes from all others.
-    ///
-    /// This is for clients that connect to services directly, such as gRPC programs. It does
-    /// nothing for a mesh proxy, which has a single subscription to its whole configuration.
+    /// Subscribes to the services that a direct xDS client currently requests in `session`, and
+    /// unsubscribes from all others. Does nothing for a mesh proxy.
     pub fn follow(&mut self, session: &Session) -> Result<(), Status> {
         let Some(direct) = &mut self.direct else {
             return Ok(());
@@ -225,10 +221,9 @@ impl Subject {
             self.snapshot = None;
         }
 
-        let clusters = direct.wanted_clusters(session, &self.sources);
-        // Collect the services that the xDS client needs. The client connects to services directly,
-        // as a gRPC program does. For such clients, Tribune names each xDS resource after its
-        // service, so the requested resource names are service names.
+        let clusters = direct.wanted_clusters(session, &self.subscriptions);
+        // For a direct client, each xDS resource is named after its service, so the requested
+        // resource names are service names.
         let mut wanted = requested_names(session);
         wanted.extend(clusters.iter().cloned());
 
@@ -238,7 +233,8 @@ impl Subject {
             return Err(Status::new(Code::ResourceExhausted, message));
         }
 
-        let is_unchanged = wanted.iter().eq(self.sources.keys()) && clusters == direct.clusters;
+        let is_unchanged =
+            wanted.iter().eq(self.subscriptions.keys()) && clusters == direct.clusters;
         if is_unchanged {
             return Ok(());
         }
@@ -246,7 +242,7 @@ impl Subject {
         self.snapshot = None;
         // Keep the subscriptions to services that the client still wants. Removing their names
         // from `wanted` leaves only the services that need a new subscription.
-        self.sources.retain(|name, _| wanted.remove(name));
+        self.subscriptions.retain(|name, _| wanted.remove(name));
         let newly_wanted = wanted;
         for name in newly_wanted {
             let Ok(slot) = direct.slots.clone().try_acquire_owned() else {
@@ -255,8 +251,8 @@ impl Subject {
                 return Err(Status::new(Code::ResourceExhausted, message));
             };
             let updates = updater::of_service(self.api.mesh(), self.caller.clone(), name.clone())?;
-            let source = UpdateSource::new(updates, direct.client.is_grpc, Some(slot));
-            self.sources.insert(name, source);
+            let subscription = Subscription::new(updates, direct.client.is_grpc, Some(slot));
+            self.subscriptions.insert(name, subscription);
         }
         Ok(())
     }
@@ -265,15 +261,15 @@ impl Subject {
     /// loses no update. Call `snapshot` between two calls, or the second one returns at once.
     pub async fn changed(&mut self) -> Result<(), Status> {
         let deadline = self
-            .sources
+            .subscriptions
             .values()
-            .filter_map(|source| source.inputs.deadline())
+            .filter_map(|subscription| subscription.inputs.deadline())
             .min();
         let mut expiry = std::pin::pin!(until(deadline.map(|time| self.started + time)));
         poll_fn(|context| {
             let is_due = expiry.as_mut().poll(context).is_ready();
-            self.take_changes(context)?;
-            // `take_changes` clears the cached xDS resources in `snapshot` whenever an update
+            self.apply_changes(context)?;
+            // `apply_changes` clears the cached xDS resources in `snapshot` whenever an update
             // changes them, so an empty cache means that there is something new.
             let has_changed = self.snapshot.is_none();
             if is_due || has_changed {
@@ -288,7 +284,7 @@ impl Subject {
     /// Applies all pending changes to the data that this xDS client follows, such as its
     /// permissions, routes and service instances. The task of `context` is woken when the next
     /// change arrives.
-    fn take_changes(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
+    fn apply_changes(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         if let Some(direct) = &mut self.direct
             && let Poll::Ready(readable) = direct.readable_refresh.as_mut().poll(context)
         {
@@ -297,14 +293,15 @@ impl Subject {
             self.snapshot = None;
         }
         let now = self.started.elapsed();
-        for (name, source) in &mut self.sources {
-            let mut has_changed = source.inputs.expire(now);
-            while let Poll::Ready(update) = source.updates.poll_recv(context) {
-                let update = update.ok_or_else(|| end_of_updates(&self.api, &source.updates))?;
+        for (name, subscription) in &mut self.subscriptions {
+            let mut has_changed = subscription.inputs.expire(now);
+            while let Poll::Ready(update) = subscription.updates.poll_recv(context) {
+                let update =
+                    update.ok_or_else(|| end_of_updates(&self.api, &subscription.updates))?;
                 if let Some(life) = certificate_life(&update) {
-                    source.inputs.set_certificate_life(life);
+                    subscription.inputs.set_certificate_life(life);
                 }
-                for why in source.inputs.take(update, now) {
+                for why in subscription.inputs.take(update, now) {
                     if why == self.last_problem {
                         continue;
                     }
@@ -319,9 +316,11 @@ impl Subject {
             }
             if has_changed {
                 self.snapshot = None;
-                source.snapshot = match &self.direct {
-                    Some(direct) => tribune_xds::of_service(name, &source.inputs, &direct.client),
-                    None => tribune_xds::of_proxy(&source.inputs),
+                subscription.snapshot = match &self.direct {
+                    Some(direct) => {
+                        tribune_xds::of_service(name, &subscription.inputs, &direct.client)
+                    }
+                    None => tribune_xds::of_proxy(&subscription.inputs),
                 };
             }
         }
@@ -332,11 +331,11 @@ impl Subject {
     /// it. Call this when the xDS client has accepted everything that it was sent.
     pub fn confirm(&self) {
         if self.is_proxy()
-            && let Some(source) = self.sources.get(&self.id)
+            && let Some(subscription) = self.subscriptions.get(&self.id)
         {
             let roster = &self.api.caches.mesh.roster;
             let fault = None;
-            roster.confirm(source.inputs.plan_version(), fault);
+            roster.confirm(subscription.inputs.plan_version(), fault);
         }
     }
 
@@ -349,9 +348,7 @@ impl Subject {
             self.caller.clone(),
             Report::Listening(self.id.clone()),
         );
-        // `report` tells the agent that the proxy is listening, so that the agent runs the proxy's
-        // health check early. Ignore a failure, because the check then still runs at its usual
-        // time.
+        // Ignore a failure, because the health check then still runs at its usual time.
         async { drop(report.await) }
     }
 }
@@ -369,15 +366,15 @@ impl Direct {
     fn wanted_clusters(
         &self,
         session: &Session,
-        sources: &SortedMap<String, UpdateSource>,
+        subscriptions: &SortedMap<String, Subscription>,
     ) -> BTreeSet<String> {
         let mut clusters = BTreeSet::new();
         if session.wants_all(ResourceType::Clusters) {
             clusters.extend(self.wildcard_services.iter().cloned());
             clusters.extend(self.readable.services.iter().flatten().cloned());
             for route_name in session.names(ResourceType::Routes) {
-                if let Some(source) = sources.get(route_name) {
-                    clusters.extend(source.snapshot.routed_clusters().cloned());
+                if let Some(subscription) = subscriptions.get(route_name) {
+                    clusters.extend(subscription.snapshot.routed_clusters().cloned());
                 }
             }
         }
@@ -395,9 +392,9 @@ impl Direct {
     }
 }
 
-impl UpdateSource {
-    fn new(updates: Updates, is_grpc: bool, slot: Option<OwnedSemaphorePermit>) -> UpdateSource {
-        UpdateSource {
+impl Subscription {
+    fn new(updates: Updates, is_grpc: bool, slot: Option<OwnedSemaphorePermit>) -> Subscription {
+        Subscription {
             updates,
             inputs: Inputs::new(is_grpc),
             snapshot: Snapshot::loading(),

@@ -3,6 +3,10 @@
 //! An archive holds Consul's *records*, which an import turns into Tribune's *rows*. The CA
 //! (certificate authority) is spread over three kinds of records: roots, keys and settings.
 //!
+//! An export adds the active root's key and certificate to the CA settings, because Consul reads
+//! them from there. An import removes them again, so that the API does not show them as the
+//! operator's settings. `EXPORTED_ROOT` and `added_by_tribune` mark what was added.
+//!
 //! Invariant: an intention is read with all of its fields, or the archive is refused.
 
 use std::io;
@@ -34,20 +38,16 @@ use crate::error::invalid;
 
 /// Consul's default lifetime of a leaf certificate.
 const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
-/// The name of an extra CA setting that Tribune writes when it exports an archive for Consul. Its
-/// value is the id of the active root.
-///
-/// The export has to add that root's key and certificate to the CA settings. When the archive is
-/// imported again, this marker tells Tribune to remove them, because they would otherwise look like
-/// settings that an operator had made. Consul stores the marker although it does not know it, so
-/// the marker survives even if Consul restores the archive and saves a new one.
+/// An extra CA setting that holds the id of the root whose key and certificate an export has added
+/// to the settings. Consul stores this marker although it does not know it, so it survives even if
+/// Consul restores the archive and saves a new one.
 const EXPORTED_ROOT: &str = "ExportedRootID";
 /// The CA settings that hold the active root's key and certificate.
 const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
 /// The message for the operator when Tribune imports a Consul snapshot, but cannot take over the
 /// certificate authority (CA) in it, for example because that CA uses an RSA key.
-const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
-                        key is taken over";
+const CA_NOT_IMPORTED: &str = "the cluster keeps its own CA: only a primary's built-in one with a \
+                               P-256 key is taken over";
 
 /// Collects the CA records and the old-style intentions of a Consul archive. They are converted
 /// only after the whole archive has been read, because one of Tribune's rows combines several
@@ -101,20 +101,15 @@ struct ConfigRecord {
     #[serde(rename = "ClusterID")]
     cluster_id: String,
     provider: String,
-    /// When Tribune exports a snapshot for Consul, it adds the root's key and certificate to the CA
-    /// settings, because Consul reads them from there. This lists the names of the added settings,
-    /// so that Tribune can remove them if it imports the snapshot again. The API would otherwise
-    /// show them as settings that the operator made. Consul ignores this field.
+    /// The names of the CA settings that an export has added to `config`, so that an import can
+    /// remove them. Consul ignores this field.
     added_by_tribune: Vec<String>,
     config: RawConfig,
 }
 
 impl ConfigRecord {
-    /// Returns only those CA settings that an operator has made.
-    ///
-    /// When Tribune exports an archive for Consul, it adds the root's key and certificate to the
-    /// settings, because Consul reads them from there. They are removed here, so that the API does
-    /// not show them as the operator's settings after an import.
+    /// Returns the CA settings that an operator has made, without the root's key and certificate
+    /// that an export from Tribune has added.
     fn operator_settings(&self, active_root: &RootRecord) -> RawConfig {
         let mut config = self.config.clone();
         config.retain(|name, _| !self.added_by_tribune.contains(name));
@@ -181,7 +176,7 @@ impl MeshRecords {
         let mut rows = self.ca_rows().unwrap_or_default();
         if rows.is_empty() {
             for _ in &self.roots {
-                contents.count_left_out(crate::CA_ROOTS, OTHER_CA);
+                contents.count_left_out(crate::CA_ROOTS, CA_NOT_IMPORTED);
             }
         }
 
@@ -195,18 +190,7 @@ impl MeshRecords {
     fn ca_rows(&self) -> Option<Vec<Row>> {
         let active = self.roots.iter().find(|root| root.active)?;
         let key_in_settings = decode_record(self.config.config.clone().into()).ok();
-        // Find the private key of the active root. Skip any key record that contains an
-        // intermediate certificate, because that record holds the private key of the intermediate
-        // certificate.
-        let belongs_to_active_root = |key: &&KeyRecord| {
-            key.root_cert.trim() == active.root_cert.trim() && key.intermediate_cert.is_empty()
-        };
-        let key = &self
-            .keys
-            .iter()
-            .chain(&key_in_settings)
-            .find(belongs_to_active_root)?
-            .private_key;
+        let key = self.private_key_of(active, key_in_settings.as_ref())?;
         let is_p256 = active.private_key_type == "ec" && active.private_key_bits == 256;
         if self.config.provider != "consul" || !is_p256 || cluster_id(&active.root_cert).is_none() {
             return None;
@@ -232,6 +216,20 @@ impl MeshRecords {
         };
         rows.push(Row::MeshCa(ca.into()));
         Some(rows)
+    }
+
+    /// Finds the private key of `root` among the key records, or else in the CA's settings.
+    fn private_key_of<'a>(
+        &'a self,
+        root: &RootRecord,
+        key_in_settings: Option<&'a KeyRecord>,
+    ) -> Option<&'a str> {
+        // A key record with an intermediate certificate holds the private key of that certificate,
+        // and not the root's.
+        let record = self.keys.iter().chain(key_in_settings).find(|key| {
+            key.root_cert.trim() == root.root_cert.trim() && key.intermediate_cert.is_empty()
+        })?;
+        Some(record.private_key.as_str())
     }
 }
 
@@ -311,9 +309,8 @@ fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
 /// record for each root certificate, and one for the CA's configuration. No separate record is
 /// written for the private key, because Consul reads the key from the CA's configuration.
 pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
-    // Consul's archive stores when each inactive CA root was replaced. Consul uses that time to
-    // work out when the root's leaf certificates have expired, and then stops trusting the root.
-    // Write the current time, because the root may have signed certificates until a moment ago.
+    // Inactive CA roots are exported as replaced now, because they may have signed certificates
+    // until a moment ago. Consul trusts a replaced root until those have expired.
     let now_s = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()

@@ -49,11 +49,8 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
-/// An export to Consul writes artificial tombstones for KV keys (`Tombstones` explains why). Up to
-/// this number of keys get one tombstone each. After that, the export writes only one per
-/// directory, such as `a/b/`.
-///
-/// The limit exists because Consul takes about as long to restore a tombstone as a key.
+/// Up to this number of KV keys get one tombstone each. After that, the export writes only one per
+/// directory, such as `a/b/`, because Consul takes about as long to restore a tombstone as a key.
 const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
 
 /// An archive that has been converted to Consul's format. Its [`losses`] describe, in one sentence
@@ -78,8 +75,8 @@ pub fn convert(
 ) -> io::Result<Vec<String>> {
     input.rewind()?;
     if meta.version <= VERSION {
-        // The archive is already in Consul's format, so copy it unchanged. (`VERSION` is the number
-        // of Consul's format. Tribune's archives have a higher number.)
+        // `VERSION` is the number of Consul's format, and Tribune's is higher. So this archive
+        // needs no conversion.
         io::copy(input, out)?;
         return Ok(Vec::new());
     }
@@ -203,12 +200,8 @@ fn write_records(
 struct Tombstones(Vec<Vec<u8>>);
 
 impl Tombstones {
-    /// Adds `key` to the keys that get a tombstone in the exported archive. The tombstone keeps
-    /// Consul's index for a listing of the key's directory from going backwards after a restore.
-    /// Keys must arrive in sorted order.
-    ///
-    /// Many tombstones slow Consul's restore down. So once there are `KEYS_WITH_TOMBSTONE_MAX`, a
-    /// key is skipped if its directory already has a tombstone.
+    /// Gives `key` a tombstone, unless there are `KEYS_WITH_TOMBSTONE_MAX` already and its
+    /// directory has one. Keys must arrive in sorted order.
     fn cover(&mut self, key: &[u8]) {
         let directory_bytes = key
             .iter()
@@ -262,10 +255,7 @@ fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
 /// node.
 type Nodes = HashMap<NodeName, Arc<NodeRow>>;
 
-/// Converts one of Tribune's rows to a record of Consul's archive, and appends the record to `out`.
-///
-/// Nothing is appended for data that is not exported, such as the KV history. Configuration entries
-/// and CA rows are skipped too, because `write_records` writes them at the end of the archive.
+/// Appends the record of Consul's archive that corresponds to `row`, if there is one, to `out`.
 fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
     let (record_type, record) = match row {
         Row::Node(node) => {
@@ -281,9 +271,8 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::Acl(row) => return acl::write(out, row),
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
-        // Nothing is written for these rows here. `write_records` collects the `Entry`, `MeshCa`
-        // and `CaRoot` rows, and writes them after all other rows. `FeatureGates`, `History` and
-        // `Lineage` rows are not exported to Consul at all.
+        // `write_records` writes the first three kinds after all other rows. The last three are
+        // not exported to Consul.
         Row::Entry(_)
         | Row::MeshCa(_)
         | Row::CaRoot(_)

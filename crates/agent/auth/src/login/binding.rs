@@ -54,33 +54,22 @@ pub(super) struct ServiceAccount {
 impl Claims {
     /// Extracts the claims of a JWT that the method's `ClaimMappings` and `ListClaimMappings` list.
     ///
-    /// If a claim is missing or null, the user normally does not have it. That is not certain if
-    /// `has_all_claims` is false, as after a failed OIDC userinfo request. Nor is it certain if the
-    /// JWT says that the claim must be fetched separately, as Entra ID does for a user with many
-    /// groups. In those two cases the claim is added to `unknown`, and no binding rule that depends
-    /// on it applies.
+    /// A missing or null claim is added to `unknown` if `has_all_claims` is false, or if the JWT
+    /// says that it must be fetched separately, as Entra ID does for a user with many groups.
     pub fn mapped(
         method: &Method,
         jwt_claims: &Value,
         has_all_claims: bool,
     ) -> Result<Claims, LoginError> {
-        let mut claims = Claims::default();
+        let mut claims = Claims {
+            unknown: unknown_claims(&method.config, jwt_claims, has_all_claims),
+            ..Claims::default()
+        };
         let MethodConfig {
             claim_mappings,
             list_claim_mappings,
             ..
         } = &method.config;
-
-        for (kind, mappings) in [("value", claim_mappings), ("list", list_claim_mappings)] {
-            for (claim_name, mapped_name) in mappings {
-                if find_claim(jwt_claims, claim_name).is_some() {
-                    continue;
-                }
-                if !has_all_claims || is_distributed_claim(jwt_claims, claim_name) {
-                    claims.unknown.push([kind.to_owned(), mapped_name.clone()]);
-                }
-            }
-        }
 
         for (claim_name, mapped_name) in claim_mappings {
             let Some(value) = find_claim(jwt_claims, claim_name) else {
@@ -117,18 +106,16 @@ impl Claims {
 
     /// Returns true if these claims match a binding rule's selector, such as `value.team == "ops"`.
     ///
-    /// A selector never matches if it refers to a claim in `self.unknown`, which lists the claims
-    /// that the identity provider may have left out. Any other missing claim reads as empty. If it
-    /// were left undefined, it would wrongly satisfy a test such as `value.team != ""`.
+    /// A selector that refers to an unknown claim does not match. An absent claim reads as empty,
+    /// because an undefined one would wrongly satisfy a test such as `value.team != ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {
             return false;
         }
         let filled = self.with_absent_as_empty(method);
-        // `filled` has an empty value for each missing claim, and is used for paths such as
-        // `value.team`. A path of length 1, as in `team in value`, tests whether a claim exists.
-        // That test must see the original claims, or every missing claim would seem to exist.
+        // A path of length 1, as in `team in value`, tests whether a claim exists. That test must
+        // see the original claims, because in `filled` every mapped claim exists.
         filter.matches_by_depth(
             |path_length| {
                 let tests_whole_map = path_length == 1;
@@ -218,6 +205,27 @@ impl Claims {
         }
         Ok(text + rest)
     }
+}
+
+/// Returns the paths of the mapped claims that a JWT lacks, although the user may have them.
+fn unknown_claims(
+    config: &MethodConfig,
+    jwt_claims: &Value,
+    has_all_claims: bool,
+) -> Vec<[String; 2]> {
+    let mut unknown = Vec::new();
+    for (kind, mappings) in [
+        ("value", &config.claim_mappings),
+        ("list", &config.list_claim_mappings),
+    ] {
+        for (claim_name, mapped_name) in mappings {
+            let is_missing = find_claim(jwt_claims, claim_name).is_none();
+            if is_missing && (!has_all_claims || is_distributed_claim(jwt_claims, claim_name)) {
+                unknown.push([kind.to_owned(), mapped_name.clone()]);
+            }
+        }
+    }
+    unknown
 }
 
 /// Looks up a claim by its name, or by a JSON pointer if `name` starts with a slash. A null claim
@@ -340,10 +348,8 @@ fn grant(
     let identity_name = |template| bound_name(method, rule, claims, template, &is_identity_name);
     match rule.bind_type.as_str() {
         "templated-policy" => {
-            // The rule's `bind_name` says which policy template to use. Some templates take a
-            // parameter, such as the name of a service, and the rule's `variable` field supplies
-            // it. Both fields may contain placeholders, which are filled in from the login's
-            // claims.
+            // `bind_name` names the policy template. If that template takes a parameter, such as
+            // the name of a service, the rule's `variable` supplies it.
             let is_known = |name: &str| Template::named(name).is_some();
             let policy = bound_name(method, rule, claims, &rule.bind_name, &is_known)?;
             let needs_name = Template::named(&policy).is_some_and(|found| found.needs_name);

@@ -77,15 +77,15 @@ impl Authenticator for Logins {
                 .try_acquire()
                 .map_err(|_| ClusterError::Overloaded)?;
             let Login {
-                method: name,
+                method: method_name,
                 meta,
                 step,
             } = login;
             let mut methods =
-                read_acl(server, AclQuery::Get(AclKind::Method, name.clone())).await?;
+                read_acl(server, AclQuery::Get(AclKind::Method, method_name.clone())).await?;
             let Some(row) = methods.pop() else {
                 return Ok(LoginOutcome::Denied(format!(
-                    "ACL not found: auth method {name:?} not found"
+                    "ACL not found: auth method {method_name:?} not found"
                 )));
             };
             let method = match Method::of(&row) {
@@ -101,9 +101,8 @@ impl Authenticator for Logins {
             let identity = match (method.details.kind.as_str(), step) {
                 ("jwt", LoginStep::Bearer(token)) => {
                     let claims = jwt::verify(&self.providers, &method, &token).await;
-                    // With the auth method `jwt`, the token is the only source of claims. So no
-                    // claim can be missing because a further request to the identity provider has
-                    // failed, as can happen with OIDC.
+                    // The JWT is the only source of claims: unlike with OIDC, there is no further
+                    // request that could fail.
                     let has_all_claims = true;
                     claims
                         .and_then(|claims| Claims::mapped(&method, &claims, has_all_claims))
@@ -134,7 +133,7 @@ impl Authenticator for Logins {
                     },
                 ) => oidc::finish(&self.providers, &method, &state, &client_nonce, &code).await,
                 (kind, _) => Err(LoginError::OtherType {
-                    method: name,
+                    method: method_name,
                     kind: kind.to_owned(),
                 }),
             };

@@ -223,9 +223,7 @@ async fn redeem_code(
 
     let supported = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
     let prefers_basic = supported.is_empty() || supported.contains(&"client_secret_basic".into());
-    // If the provider refuses the request, try the other way of sending the client secret: in the
-    // form instead of by Basic authentication, or the reverse. Do not retry after `invalid_grant`,
-    // which means that the authorization code itself is bad.
+    // Do not retry after `invalid_grant`, which means that the authorization code itself is bad.
     let tokens = match send(prefers_basic).await {
         Err(FetchError::Refused { status, code })
             if matches!(status.as_u16(), 200 | 400 | 401 | 403)
