@@ -1,5 +1,8 @@
 //! The settings of a load balancer: a `load_balancer` block of the configuration, or the flags of
 //! `tribune lb`.
+//!
+//! `LoadBalancer::parse` reads a block in steps. It takes out the keys that belong to `Limits`,
+//! checks the units of the timeouts, lets serde read the rest, and then calls `check`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -272,8 +275,8 @@ impl LoadBalancer {
     /// apply only to the service in the `service` setting, or to all services if that is `*`. For
     /// any other service, such as the destination of a route, both are empty.
     pub fn selected(&self, service: &str) -> (&[String], &str) {
-        let is_of_route = service != self.service && self.service != BY_HOST;
-        if is_of_route {
+        let is_other_service = service != self.service && self.service != BY_HOST;
+        if is_other_service {
             (&[], "")
         } else {
             (&self.tags, &self.filter)
@@ -352,9 +355,7 @@ fn block_error(error: &serde_json::Error) -> SettingsError {
         .chain(Limits::count_names())
         .map(|name| format!("`{name}`, "))
         .collect();
-    // For an unknown key, serde reports "unknown field `x`, expected one of `listen`, ...". That
-    // list of valid keys lacks the keys of `Limits`, so insert their `names` before `listen`, which
-    // is always the first entry. Other error messages stay unchanged.
+    // serde's message reads "unknown field `x`, expected one of `listen`, ...".
     let message = error
         .to_string()
         .replace("one of `listen`", &format!("one of {names}`listen`"));

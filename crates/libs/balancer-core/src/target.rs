@@ -1,11 +1,11 @@
-//! One instance of a service, and what the balancer has learned about it: how many requests are in
-//! progress, how they turn out, and whether the instance is ejected.
+//! One instance of a service, and what the balancer has learned about it.
+//!
+//! An `Instance` is what the catalog says. A `Target` adds statistics: how many requests are in
+//! progress, and how they turn out. All threads of a balancer share these statistics.
 //!
 //! An instance that keeps failing is *ejected*: it gets no requests for a time, which doubles with
 //! each ejection until a request succeeds. During its *slow start*, a new or recovered instance
 //! gets a growing share of its weight.
-//!
-//! All threads of a balancer share this state, so each one learns from the requests of the others.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -22,6 +22,19 @@ use crate::selection::hash_of;
 
 /// The id of the check that reports whether a node's agent is alive.
 const AGENT_CHECK: &str = "serfHealth";
+
+/// An instance is ejected after this many consecutive failures. A single failure may be the fault
+/// of the request.
+const FAILURES_MAX: u32 = 5;
+/// The first ejection of an instance lasts this long, and each further one twice as long.
+const EJECTED_FIRST: Duration = Duration::from_secs(1);
+const EJECTED_MAX: Duration = Duration::from_secs(60);
+/// Limits how often the time of an ejection is doubled, so that the factor cannot overflow.
+const DOUBLINGS_MAX: u32 = 10;
+/// The percentage of its weight that an instance has at the beginning of its slow start.
+const WARMTH_MIN: u64 = 10;
+/// The reason for an ejection is truncated, because an instance controls the length of its errors.
+const REASON_CHARS_MAX: usize = 200;
 
 /// An instance of a service, as the catalog describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,12 +110,9 @@ impl Instance {
             }
             // The ids of maintenance checks begin with an underscore.
             let is_maintenance = check.check_id.starts_with('_');
-            // A check starts out critical and without output. So a critical check without output is
-            // taken to be waiting for its first run, and not to have failed.
-            //
-            // TTL checks and checks without a type never run. Their status is set from outside the
-            // agent, possibly without output. If one of them was modified after its registration,
-            // somebody has made it critical on purpose, so it has really failed.
+            // A check starts out critical and without output, so such a check has not run yet. TTL
+            // checks and checks without a type are the exception, because their status is set from
+            // outside. If one was modified after its registration, it is critical on purpose.
             let is_set_from_outside = matches!(&*check.kind, "" | "ttl");
             let was_set = is_set_from_outside && check.modify_index > check.create_index;
             check.output.is_empty() && !is_maintenance && !was_set
@@ -309,6 +319,12 @@ impl Target {
         if !should_eject || self.is_ejected(now) {
             return None;
         }
+        Some(self.eject(now))
+    }
+
+    /// Ejects the instance, and returns how long the ejection lasts.
+    fn eject(&self, now: Duration) -> Duration {
+        let statistics = &self.statistics;
         if !self.is_on_trial() {
             self.mark_out(now);
         }
@@ -318,7 +334,7 @@ impl Target {
         statistics
             .ejected_until_ms
             .store(to_ms(now + time), Relaxed);
-        Some(time)
+        time
     }
 
     /// Returns true while the instance is excluded from requests because it has failed.
@@ -378,10 +394,9 @@ impl Target {
 
     /// Reports the state and the statistics of the instance.
     ///
-    /// The report's field `out` says why the instance gets no requests. This function detects two
-    /// reasons itself: the instance has been ejected after failures, or it already has `open_max`
-    /// requests in progress. If neither applies, `out` is `other_reason`. Pass an empty
-    /// `other_reason` for an instance that does get requests.
+    /// The field `out` says why the instance gets no requests: it is ejected, it has `open_max`
+    /// requests in progress, or else `other_reason`. Pass an empty `other_reason` for an instance
+    /// that does get requests.
     pub fn status(&self, open_max: u32, now: Duration, other_reason: &str) -> BalancedInstance {
         let statistics = &self.statistics;
         let retry_in_ms = statistics
@@ -404,9 +419,8 @@ impl Target {
             other_reason.to_owned()
         };
         let [p50, p99] = statistics.latencies.p50_and_p99(now).map(Into::into);
-        // For the status report, compute `out_for`: how long the instance has been getting no
-        // requests because it is ejected for repeated failures, or is being drained.
-        let is_drained_out = self.instance.is_drained && !out.is_empty();
+        let gets_requests = out.is_empty();
+        let is_drained_out = self.instance.is_drained && !gets_requests;
         let out_for = if is_ejected || is_drained_out {
             self.out_for(now)
         } else {
@@ -451,19 +465,6 @@ impl Drop for OpenRequest {
 fn to_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
-
-/// An instance is ejected after this many consecutive failures. A single failure may be the fault
-/// of the request.
-const FAILURES_MAX: u32 = 5;
-/// The first ejection of an instance lasts this long, and each further one twice as long.
-const EJECTED_FIRST: Duration = Duration::from_secs(1);
-const EJECTED_MAX: Duration = Duration::from_secs(60);
-/// Limits how often the time of an ejection is doubled, so that the factor cannot overflow.
-const DOUBLINGS_MAX: u32 = 10;
-/// The percentage of its weight that an instance has at the beginning of its slow start.
-const WARMTH_MIN: u64 = 10;
-/// The reason for an ejection is truncated, because an instance controls the length of its errors.
-const REASON_CHARS_MAX: usize = 200;
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,11 @@
 //! The body of a response, which is streamed through the balancer to the client.
 //!
-//! A body from an instance (a backend server) holds a `Lease`, which says who may reuse the
-//! instance's connection once the body is complete. A gRPC response must end with a status in its
-//! trailers, so the balancer supplies one if the instance does not.
+//! `pass_on` wraps the response of an instance (a backend server) in a `ResponseBody`. That body
+//! holds a `Lease`, which says who may reuse the instance's connection once the body is complete.
+//! `WatchedBody` reports a body's progress to the request's observer, its `Exchange`.
+//!
+//! A gRPC response must end with a status in its trailers, so the balancer supplies one if the
+//! instance does not.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -54,12 +57,9 @@ pub enum ResponseBody {
 pub struct Lease {
     pub owner: Owner,
     pub is_grpc: bool,
-    /// The request's body, if the instance has rejected the request with a status other than 2xx.
-    /// When the response ends, the proxy checks whether the client is still uploading this body,
-    /// and if so aborts the upload.
-    ///
-    /// This is `None` after a 2xx response, because the instance may then still want the whole
-    /// body.
+    /// The request's body, if the instance has responded with a status other than 2xx. An upload
+    /// that is still unfinished at the end of such a response is aborted. `None` after a 2xx
+    /// response, because the instance may then still want the whole body.
     pub refused: Option<RequestBody>,
     /// Counts the request as in progress at its instance until this struct is dropped.
     pub open: OpenRequest,
@@ -144,18 +144,13 @@ impl ResponseBody {
         }
     }
 
-    /// Called when a response is complete. Releases the connection to the service instance, so that
-    /// another request can use it.
-    ///
-    /// If the instance has rejected the request while its body was still being uploaded, the upload
-    /// is aborted. An HTTP/1 connection cannot be reused after that, because it has carried only
-    /// part of a request.
+    /// Releases the connection to the instance once the response is complete, and aborts an
+    /// unfinished upload that the instance has refused. An HTTP/1 connection cannot be reused after
+    /// such an abort, because it has carried only part of a request.
     fn end(&mut self) {
         let ResponseBody::Instance { body, lease, .. } = std::mem::take(self) else {
             return;
         };
-        // If the backend answered with a status other than 2xx, `lease.refused` holds the body of
-        // the client's request. If the client is still uploading that body, abort the upload.
         let aborts_upload = lease.refused.is_some_and(|upload| !upload.is_complete());
         match (body, lease.owner) {
             (InstanceBody::Http1(connection), _) if aborts_upload => connection.abort_upload(),
@@ -164,9 +159,8 @@ impl ResponseBody {
                 logins.keep(service, connection);
             }
             (InstanceBody::Http2(body), _) if !aborts_upload => body.continue_upload(),
-            // Dropping `body` does the right thing in the two remaining cases. For HTTP/2, it
-            // aborts an unfinished upload that the backend has refused. For HTTP/1, it closes a
-            // connection that no client may reuse (`Owner::Nobody`).
+            // Dropping `body` aborts a refused HTTP/2 upload, or closes an HTTP/1 connection that
+            // nobody may reuse.
             _ => {}
         }
     }
@@ -187,6 +181,24 @@ pub struct WatchedBody<'a> {
     pub has_client_closed: bool,
 }
 
+impl WatchedBody<'_> {
+    fn report(&self, exchange: &dyn Exchange, frame: &Result<Frame<Bytes>, BoxError>) {
+        match frame {
+            Ok(frame) => {
+                if let Some(data) = frame.data_ref() {
+                    exchange.note_sent(data.len());
+                } else if let Some(trailers) = frame.trailers_ref()
+                    && !self.has_client_closed
+                {
+                    exchange.note_trailers(trailers);
+                }
+            }
+            Err(error) if self.has_client_closed || is_cancellation(error) => {}
+            Err(_) => exchange.fail(Failure::Broken),
+        }
+    }
+}
+
 impl Body for WatchedBody<'_> {
     type Data = Bytes;
     type Error = BoxError;
@@ -197,19 +209,7 @@ impl Body for WatchedBody<'_> {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let polled = Pin::new(&mut *self.body).poll_frame(context);
         if let (Some(exchange), Poll::Ready(Some(frame))) = (self.exchange, &polled) {
-            match frame {
-                Ok(frame) => {
-                    if let Some(data) = frame.data_ref() {
-                        exchange.note_sent(data.len());
-                    } else if let Some(trailers) = frame.trailers_ref()
-                        && !self.has_client_closed
-                    {
-                        exchange.note_trailers(trailers);
-                    }
-                }
-                Err(error) if self.has_client_closed || is_cancellation(error) => {}
-                Err(_) => exchange.fail(Failure::Broken),
-            }
+            self.report(exchange, frame);
         }
         polled
     }
@@ -275,7 +275,7 @@ fn grpc_status(code: &'static str, message: &'static str) -> HeaderMap {
 
 /// Returns true if the instance has reset only this HTTP/2 stream. The client's stream is then
 /// reset with the same reason.
-fn is_reset(error: &BoxError) -> bool {
+fn is_reset_by_instance(error: &BoxError) -> bool {
     error
         .downcast_ref::<h2::Error>()
         .is_some_and(|cause| cause.is_reset() && cause.is_remote())
@@ -284,24 +284,23 @@ fn is_reset(error: &BoxError) -> bool {
 /// Passes on a frame of a response body. If a gRPC response ends or breaks off before its status
 /// trailers, returns trailers with the status `UNAVAILABLE` instead. That status tells the client
 /// that it may retry the call.
-fn with_status(
+fn ensure_grpc_status(
     frame: Option<Result<Frame<Bytes>, BoxError>>,
     needs_status: &mut bool,
 ) -> Option<Result<Frame<Bytes>, BoxError>> {
-    let ends_body = match &frame {
+    let ends_without_trailers = match &frame {
         Some(Ok(frame)) => {
             if frame.is_trailers() {
                 *needs_status = false;
             }
             false
         }
-        // If the response fails, the proxy ends it with trailers that hold a gRPC status. That is
-        // unnecessary if the backend has reset its HTTP/2 stream. The proxy passes the reset on,
-        // which already tells the client why the call has failed.
-        Some(Err(error)) => !is_reset(error),
+        // A stream reset from the instance needs no gRPC status. The reset is passed on, and
+        // already tells the client why the call has failed.
+        Some(Err(error)) => !is_reset_by_instance(error),
         None => true,
     };
-    if !ends_body || !*needs_status {
+    if !ends_without_trailers || !*needs_status {
         return frame;
     }
     *needs_status = false;
@@ -332,7 +331,7 @@ impl Body for ResponseBody {
                 body: InstanceBody::Http2(body),
                 needs_status,
                 ..
-            } => with_status(ready!(body.inflow.poll_frame(context)), needs_status),
+            } => ensure_grpc_status(ready!(body.inflow.poll_frame(context)), needs_status),
             ResponseBody::Failed(error) => {
                 // The error cannot be cloned, so any later poll gets a placeholder.
                 let error = std::mem::replace(error, "it has failed".into());

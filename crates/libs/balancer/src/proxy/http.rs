@@ -38,6 +38,9 @@ use super::rules::Rules;
 use super::task::spawn_boxed;
 use super::upload::{Deadline, RequestBody};
 
+/// How long an idle connection to an instance that is gone may stay open.
+const CLOSE_UNUSED_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The state of one of the balancer's threads.
 pub(super) struct Worker {
     pub shared: Arc<Shared>,
@@ -56,8 +59,7 @@ pub(super) struct Worker {
 /// The response to a request, with what the client's connection needs to know to deliver it.
 pub(super) struct Answer {
     pub response: Response<ResponseBody>,
-    /// The callbacks that are told how this request progresses. They must be kept alive until the
-    /// response has ended.
+    /// The request's observer, which must be kept alive until the response has ended.
     pub exchange: Option<Rc<dyn Exchange>>,
     /// When the response must be complete.
     pub deadline: Option<Box<Deadline>>,
@@ -69,8 +71,8 @@ pub(super) struct Answer {
     pub is_cancelled: bool,
 }
 
-/// The response to a request, by who produced it: either a backend instance, or the proxy itself,
-/// as for a redirect. The proxy's own error responses are not included, and use the type `Refusal`.
+/// Who has produced a response: an instance, or the proxy itself, as for a redirect. The proxy's
+/// error responses use the type `Refusal` instead.
 enum ResponseSource {
     Instance(Response<ResponseBody>),
     Proxy(Reply),
@@ -126,10 +128,7 @@ impl Worker {
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            // Close the idle connections to addresses at which no service instance is left. The
-            // first call does that for the services in the balancer's own settings. Its argument
-            // could name a group of further backends whose connections should stay open, but there
-            // is none here.
+            // The services in the balancer's own settings belong to no family of backends.
             let no_family = None;
             self.current().close_unused(no_family);
             self.routed.close_unused();
@@ -156,9 +155,8 @@ impl Worker {
         let interim = Interim::new(channel, &mut parts);
         let is_connect = parts.method == hyper::Method::CONNECT;
         let is_http2 = parts.version == Version::HTTP_2;
-        // `forward` stores the request's observer in `exchange`, and its time limit in `deadline`.
-        // It cannot simply return them. Other futures in the `select!` below read `exchange` while
-        // `forward` is still running, and `exchange` is also needed if `forward` fails.
+        // `forward` fills in these two. It cannot return the request's observer, which is needed
+        // while `forward` is still running, and also if it fails.
         let exchange = OnceCell::new();
         let mut deadline = None;
         let request = Request::from_parts(parts, body.clone());
@@ -179,14 +177,8 @@ impl Worker {
             body: &body,
             is_answered: false,
         };
-        // Forward the request. Meanwhile, the second branch aborts it if the client loses its
-        // permission to call the service. The last two branches never complete. One sends `100
-        // Continue` if the instance is slow to do so, and the other notices if the client closes
-        // its sending side.
-        //
-        // The second and the last branch need the request's observer, an object that tracks its
-        // progress and its permission. `forward` stores the observer in `exchange`, which wakes
-        // nobody. So `biased` makes `select!` poll `forward` first.
+        // `biased` polls `forward` first. Two other branches need the observer that it stores in
+        // `exchange`, and storing it wakes nobody. The last two branches never complete.
         let forwarded = tokio::select! {
             biased;
             result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
@@ -201,9 +193,8 @@ impl Worker {
 
         let exchange = exchange.into_inner();
         let is_body_withheld = interim.awaits_continue() && !body.has_begun();
-        // The client may still be sending a request body, or tunnel data after a `CONNECT`. If the
-        // proxy responds by itself instead of forwarding the request, nobody reads that input. An
-        // HTTP/1 connection must then be closed after the response.
+        // If the proxy responds by itself, nobody reads the rest of the body, or the tunnel data
+        // after a `CONNECT`. An HTTP/1 connection must then close after the response.
         let has_unread_input = is_connect || !body.is_complete();
         // `problem` explains a failure for the log, and is otherwise empty.
         let (mut answer, problem) = match forwarded {
@@ -223,16 +214,7 @@ impl Worker {
                 (answer, String::new())
             }
             Err(refusal) => {
-                let refusal = if body.is_too_long() {
-                    Refusal::body_too_long()
-                } else {
-                    refusal
-                };
-                if let Some(exchange) = &exchange
-                    && let Some(failure) = refusal.failure
-                {
-                    exchange.fail(failure);
-                }
+                let refusal = report_refusal(refusal, &body, exchange.as_deref());
                 let problem = refusal.problem().to_owned();
                 let answer = Answer {
                     ends_connection: has_unread_input,
@@ -241,8 +223,7 @@ impl Worker {
                 (answer, problem)
             }
         };
-        // If the routing code has registered an observer for this request (`exchange`), show it the
-        // response. The observer may still edit the response's headers.
+        // The request's observer may still edit the response's headers.
         if let Some(exchange) = &exchange {
             exchange.answer(
                 answer.response.status(),
@@ -253,11 +234,8 @@ impl Worker {
         Answer { exchange, ..answer }
     }
 
-    /// Routes a request and sends it to an instance.
-    ///
-    /// This also fills in two values that the caller needs while it sends the response. `exchange`
-    /// receives the observer that is told how the request progresses, and `deadline` receives the
-    /// time limit for the response.
+    /// Routes a request and sends it to an instance. This also stores the request's observer in
+    /// `exchange`, and the time limit for the response in `deadline`.
     async fn forward(
         &self,
         request: Request<RequestBody>,
@@ -278,8 +256,6 @@ impl Worker {
             Prepared::Forward(pools, route) => (pools, route),
             Prepared::Respond(reply) => return Ok(ResponseSource::Proxy(reply)),
         };
-        // If the routing code has registered an observer for this request, make the request's body
-        // report to the observer how many bytes arrive.
         if let Some(exchange) = &route.exchange {
             body.report_to(exchange);
         }
@@ -355,8 +331,7 @@ impl Worker {
                     () = revoked => {}
                 }
             }
-            // The tunnel has closed, so the upgraded request is over. Stop counting it in the
-            // service instance's load, and release the callbacks that tracked its progress.
+            // Until the tunnel has closed, it counts in the instance's load and keeps its observer.
             drop((open_request, exchange));
         };
         spawn_boxed(self.connections.track_future(tunnel));
@@ -364,12 +339,30 @@ impl Worker {
     }
 }
 
-/// Completes if a request in progress loses its authorization, for example because permissions have
-/// changed. The code that routed and authorized the request signals that through an `Exchange`,
-/// which it stores in the cell `exchange`.
+/// Reports a failure to the request's observer, and returns the refusal that the client gets. A
+/// body that is too long takes precedence over the given `refusal`.
+fn report_refusal(
+    refusal: Refusal,
+    body: &RequestBody,
+    exchange: Option<&dyn Exchange>,
+) -> Refusal {
+    let refusal = if body.is_too_long() {
+        Refusal::body_too_long()
+    } else {
+        refusal
+    };
+    if let Some(exchange) = exchange
+        && let Some(failure) = refusal.failure
+    {
+        exchange.fail(failure);
+    }
+    refusal
+}
+
+/// Completes when the request's observer revokes the request's access.
 ///
-/// While the cell is empty, this future returns `Pending` without registering a waker. It needs
-/// none, because the cell is filled by the same task that polls this future.
+/// While the cell `exchange` is empty, this future registers no waker. It needs none, because the
+/// cell is filled by the same task that polls this future.
 async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     poll_fn(|context| match exchange.get() {
         Some(exchange) => exchange.poll_revoked(context),
@@ -378,9 +371,8 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     .await;
 }
 
-/// A guard that notices if a client disconnects before it has received a response. The disconnect
-/// drops the request's future, and this guard with it. The guard then reports the disconnect to
-/// `exchange`, the callbacks that follow the request's progress.
+/// A guard that tells the request's observer if the client disconnects before it has a response.
+/// The disconnect drops the request's future, and this guard with it.
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,
@@ -388,16 +380,13 @@ struct WaitingClient<'a> {
 }
 
 impl WaitingClient<'_> {
-    /// Waits for the client to close its sending side, and reports that to the request's progress
-    /// callbacks (`self.exchange`). This future never completes, so that it can run in a `select!`
-    /// without ending the request.
+    /// Tells the request's observer when the client closes its sending side. This future never
+    /// completes, so that it can run in a `select!` without ending the request.
     ///
-    /// It registers no waker. The same task also reads from the client's socket, so the task is
-    /// woken anyway when the client closes its side.
+    /// It registers no waker, because the same task reads from the client's socket and is woken
+    /// anyway.
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
-        // The request's observer (`exchange`) must be told if the client closes its sending side.
-        // Wait until the client has done so, and until routing has created the observer. Only
-        // HTTP/1 clients are watched, because an HTTP/2 client that gives up resets its stream
+        // Only HTTP/1 clients have a link. An HTTP/2 client that gives up resets its stream
         // instead.
         let closed = poll_fn(|_| {
             if let Some(exchange) = self.exchange.get()
@@ -421,6 +410,3 @@ impl Drop for WaitingClient<'_> {
         }
     }
 }
-
-/// How long an idle connection to an instance that is gone may stay open.
-const CLOSE_UNUSED_INTERVAL: Duration = Duration::from_secs(5);

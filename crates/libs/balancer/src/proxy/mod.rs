@@ -62,6 +62,10 @@ use self::task::spawn_boxed;
 pub use self::tls::{TlsConfigs, http_protocols};
 use crate::settings::Protocol;
 
+/// How long to wait after `accept` fails. The usual cause is a lack of file descriptors, and some
+/// are soon free again.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
 /// A running load balancer. Dropping it blocks until the requests in progress have finished, or
 /// until `drain_timeout` has expired.
 pub struct Proxy {
@@ -282,13 +286,11 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
     let addresses = Addresses { client, local };
     let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
-        // Perform any TLS handshake with the new client, and find the handler that will route its
-        // traffic. If the user of this crate has supplied a hook for that (`admission`), call the
-        // hook. Otherwise, follow the listener's settings.
+        // A custom `admission` hook performs any TLS handshake and supplies the connection's
+        // handler. Without a hook, the listener's settings decide.
         //
-        // Both branches give up `current`, which refers to the proxy's current configuration.
-        // Holding it for the life of the connection would keep outdated routes and backends in
-        // memory after a reload.
+        // Both branches drop `current`, so that a long connection does not keep an outdated
+        // configuration in memory after a reload.
         let (stream, addresses, handler) = if let Some(admission) = current.rules.admission.clone()
         {
             drop(current);
@@ -325,9 +327,7 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                 return tcp::serve(handler, stream, addresses).await;
             }
             Some(ConnectionHandler::Http(handler)) => Some(handler),
-            // The program that uses this crate has supplied no `Handler` to route this HTTP
-            // connection's requests. Each request will be routed by the listener's latest settings
-            // instead.
+            // Without a handler, the listener's latest settings route each request.
             None => None,
         };
         connection::serve(worker, stream, addresses, permit, http_handler).await;
@@ -374,7 +374,3 @@ async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
         }
     }
 }
-
-/// How long to wait after `accept` fails. The usual cause is a lack of file descriptors, and some
-/// are soon free again.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

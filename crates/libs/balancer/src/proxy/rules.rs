@@ -1,5 +1,8 @@
 //! The rules by which a balancer handles requests. A reload replaces them, while connections stay
 //! open.
+//!
+//! With `Rules::new`, the balancer routes by its settings. With `Rules::of_acceptor` and
+//! `Rules::of_admission`, custom code admits each connection and routes its traffic.
 
 use std::io;
 use std::sync::Arc;
@@ -73,9 +76,7 @@ impl Rules {
         let route_services = settings.routes.iter().map(|route| &route.service);
         for name in route_services.chain([&settings.service]) {
             if !name.is_empty() && name != BY_HOST {
-                // `get` is called for its side effect. It registers the service with the balancer,
-                // and sends a message on the channel `needed_services`, which asks our caller to
-                // supply the service's instances.
+                // `get` registers the service, and sends its handle on `needed_services`.
                 services.get(name);
             }
         }
@@ -130,9 +131,7 @@ impl Rules {
     /// The handlers choose their own backends, so the parts of `settings` that describe backends
     /// are ignored.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
-        // Custom code (`admission`) decides where this balancer's requests go, so the balancer
-        // never looks up services itself. Create a set of services that stays empty: none is
-        // selected by a request's host name, and there are no configured routes.
+        // The balancer looks up no services itself, so its set of services stays empty.
         let by_host = false;
         let route_count = 0;
         let (services, _) = Services::new(SelectionSettings::default(), by_host, route_count);
@@ -152,9 +151,8 @@ impl Rules {
         let selects_same = |name: &str| {
             let new = &self.settings;
             let old = &earlier.settings;
-            // The instances from before the reload can be reused only if the new settings would
-            // find the same ones in the catalog. So the required tags, the filter and the
-            // datacenter must be unchanged.
+            // Instances can be reused only if the new settings would find the same ones: with the
+            // same tags and filter, and in the same datacenter.
             new.selected(name) == old.selected(name) && new.datacenter == old.datacenter
         };
         self.services.inherit(&earlier.services, selects_same);

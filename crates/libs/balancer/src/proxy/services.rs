@@ -27,6 +27,25 @@ use crate::retry_budget::RetryBudget;
 use crate::selection::{Selection, SelectionSettings, hash_of};
 use crate::target::Instance;
 
+/// The most services that a balancer watches at once if each request selects its service by host
+/// name. Each configured route adds room for one more. The number is limited because each watch
+/// needs a blocking query. At the limit, a new service can only replace an existing one.
+const SERVICES_MAX: usize = 128;
+/// A service that was selected by host name is forgotten after this long without a request.
+const UNUSED_MS_MAX: u64 = 60_000;
+/// If a service does not exist, the balancer waits this long before it asks the catalog again.
+const MISSING_MS_MAX: u64 = 1000;
+/// How long a request waits for the first catalog read of its service. That read only takes longer
+/// if no server is reachable.
+const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
+/// Limits the CPU time spent on updating a service's instances. After each update, the balancer
+/// waits this many times the update's duration before it starts the next one.
+const UPDATE_PAUSE_FACTOR: u32 = 100;
+/// The shortest pause between two updates of a service's instances. A small catalog response is
+/// quick to process, but still costs CPU time to fetch.
+const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(50);
+const UPDATE_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// The services that a balancer currently forwards to, by name, each with its instances.
 #[derive(Debug)]
 pub(super) struct Services {
@@ -35,10 +54,8 @@ pub(super) struct Services {
     /// True if each request selects its service by its host name. Clients can then ask for
     /// arbitrary services, so the balancer must forget the unused ones to make room.
     by_host: bool,
-    /// When the balancer adds a service to `by_name`, it sends a handle for the service on this
-    /// channel. The code that runs the balancer receives the handle, and supplies the service's
-    /// instances from the catalog. The channel's capacity is also used as the limit on the size of
-    /// `by_name`.
+    /// Carries the handle of each added service to the balancer's owner. The channel's capacity is
+    /// also the limit on the size of `by_name`.
     new_services: mpsc::Sender<Instances>,
     /// A random number that identifies this balancer in `Via` headers.
     balancer_id: u64,
@@ -66,22 +83,18 @@ pub(super) struct Service {
 #[derive(Clone, Debug)]
 pub struct Instances {
     service: String,
-    /// The balancer's record of the service, in which this handle stores the instances for requests
-    /// to use. The reference is weak, because the balancer drops the record when it stops needing
-    /// the service.
-    published: Weak<Service>,
+    /// The service in which this handle stores the instances. The reference is weak, because the
+    /// balancer drops a service that it no longer needs.
+    record: Weak<Service>,
     /// This channel closes when the balancer drops the service.
     changes: watch::Receiver<Arc<Selection>>,
     by_host: bool,
 }
 
 impl Services {
-    /// Creates an empty registry of the services to which a balancer forwards requests. It has room
-    /// for `SERVICES_MAX` services, plus one for each configured route. `routes` is the number of
-    /// those routes.
-    ///
-    /// Whenever a service is added later, the returned channel yields an `Instances` handle. The
-    /// caller uses that handle to supply the service's instances.
+    /// Creates an empty set with room for `SERVICES_MAX` services, plus one for each of the
+    /// configured `routes`. The returned channel yields an `Instances` handle for each service that
+    /// is added.
     pub fn new(
         settings: SelectionSettings,
         by_host: bool,
@@ -132,10 +145,8 @@ impl Services {
             .get(name)
             .is_some_and(|service| service.is_reusable(now_ms));
         if !was_just_added {
-            // Adding a service takes room in the channel `new_services`, and room in `by_name`, for
-            // which another service may have to be evicted. Reserve the room in the channel first.
-            // If the channel is full, the request then fails before any service has been evicted
-            // for nothing.
+            // Reserve room in the channel first, so that no service is evicted for nothing if the
+            // channel is full.
             let slot = self.new_services.try_reserve().ok()?;
             let services_max = self.new_services.max_capacity();
             let is_full = by_name.len() >= services_max;
@@ -167,8 +178,8 @@ impl Services {
     }
 
     /// After a reload, copies the known instances from `others`, the services of the previous
-    /// configuration, into `self`. A service is skipped if requests can no longer reach it, or if
-    /// `selects_same` says that the settings for choosing its instances have changed.
+    /// configuration. A service is skipped if requests can no longer reach it, or if `selects_same`
+    /// says that the settings for choosing its instances have changed.
     pub fn inherit(&self, others: &Services, selects_same: impl Fn(&str) -> bool) {
         for other in others.all() {
             let name = &other.name;
@@ -265,19 +276,14 @@ fn now_ms() -> u64 {
 }
 
 impl Service {
-    /// Returns true if requests may keep using this cached `Service`.
-    ///
-    /// If the catalog has no service of this name, the balancer remembers that only until
-    /// `MISSING_MS_MAX` after the lookup began. After that, this returns false, and the caller
-    /// creates a new `Service`, which asks the catalog again.
+    /// Returns true if requests may keep using this service. One that the catalog lacks is kept
+    /// only for `MISSING_MS_MAX` after its creation, so that the catalog is then asked again.
     fn is_reusable(&self, now_ms: u64) -> bool {
         self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
     }
 
-    /// Returns true while anybody is waiting for updates of this service's instances, and so holds
-    /// a receiver of `selection`. That is either the task that watches the service in the catalog,
-    /// or a request that waits for the first catalog read. If the service's name came from a
-    /// request's host name, the task stops when it finds no instances.
+    /// Returns true while a task watches this service in the catalog, or a request waits for its
+    /// first catalog read. Both hold a receiver of `selection`.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
     }
@@ -298,11 +304,11 @@ impl Service {
 
 impl Instances {
     pub(super) fn of(service: &Arc<Service>, by_host: bool) -> Instances {
-        let published = Arc::downgrade(service);
+        let record = Arc::downgrade(service);
         let changes = service.selection.subscribe();
         Instances {
             service: service.name.clone(),
-            published,
+            record,
             changes,
             by_host,
         }
@@ -322,7 +328,7 @@ impl Instances {
     /// Replaces the instances. Requests in progress at removed instances finish normally. Returns
     /// false if the balancer no longer needs this service.
     pub fn set(&self, instances: Vec<Instance>) -> bool {
-        let Some(service) = self.published.upgrade() else {
+        let Some(service) = self.record.upgrade() else {
             return false;
         };
         let changed = service.selection.borrow().update(instances, now());
@@ -337,15 +343,14 @@ impl Instances {
         self.changes.borrow().missing_nodes(rows)
     }
 
-    /// Takes the JSON of a `health/service` response, and returns the nodes that may have left the
-    /// cluster, because their instances have disappeared from that response. This is
-    /// [`Instances::nodes_missing_from`] for a response that is not decoded yet.
+    /// Works like [`Instances::nodes_missing_from`], but takes the JSON of a `health/service`
+    /// response.
     #[deprecated(note = "decode the answer once, and use `nodes_missing_from` and `set_rows`")]
     pub fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
         let Ok(rows) = Instances::decode(answer) else {
             return BTreeSet::new();
         };
-        if self.published.strong_count() == 0 {
+        if self.record.strong_count() == 0 {
             return BTreeSet::new();
         }
         self.nodes_missing_from(&rows)
@@ -371,8 +376,7 @@ impl Instances {
     }
 
     /// Decodes a `health/service` response and calls [`Instances::set_rows`]. Returns how long to
-    /// wait before the next update, so that a large service that changes constantly does not take
-    /// CPU time from requests. Returns `None` if the balancer no longer needs the service.
+    /// pause before the next update, or `None` if the balancer no longer needs the service.
     pub fn take_over(&self, answer: &[u8], departed_nodes: &BTreeSet<String>) -> Option<Duration> {
         let began = Instant::now();
         match Instances::decode(answer) {
@@ -384,9 +388,8 @@ impl Instances {
                 Some(Instances::pause_after(began.elapsed()))
             }
             Err(error) => {
-                // The balancer may have dropped this service because it does not need it any more.
-                // In that case, return `None`, which tells the caller to stop watching the service.
-                let _service = self.published.upgrade()?;
+                // Return `None` if the balancer has dropped this service.
+                let _service = self.record.upgrade()?;
                 tracing::warn!(
                     service = self.service, %error,
                     "a load balancer cannot read its instances; it uses the last known ones"
@@ -407,20 +410,16 @@ impl Instances {
         is_needed.then_some(UPDATE_PAUSE_MIN)
     }
 
-    /// Makes the instances in `rows` available to the balancer's requests. Set `is_hidden` if ACLs
-    /// deny the balancer's token access to the instances, so that error responses can name that as
-    /// the cause.
-    ///
-    /// Returns false if the caller should stop watching the service in the catalog, because the
-    /// balancer has dropped it. Also returns false for a service without instances whose name came
-    /// from a request's host name, because a client may have made that name up.
+    /// Makes the instances in `rows` available to requests. `is_hidden` means that ACLs deny the
+    /// balancer's token access to them. Returns false if the caller should stop watching the
+    /// service.
     fn publish(
         &self,
         rows: &[CheckServiceNode],
         departed_nodes: &BTreeSet<String>,
         is_hidden: bool,
     ) -> bool {
-        let Some(service) = self.published.upgrade() else {
+        let Some(service) = self.record.upgrade() else {
             return false;
         };
         let mut selection = service
@@ -430,11 +429,9 @@ impl Instances {
         selection.is_hidden = is_hidden;
         let has_no_instances = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
-        // The return value tells the caller whether to keep watching this service in the catalog.
-        // With `by_host`, the balancer watches whichever service a request's host name selects, and
-        // a client can make up any name. Each watch costs a blocking query, so return false if such
-        // a service has no instances.
-        !(self.by_host && has_no_instances)
+        // A client can make up any host name, and watching its service costs a blocking query.
+        let may_be_made_up = self.by_host && has_no_instances;
+        !may_be_made_up
     }
 
     /// Returns how long to pause before querying the catalog for a service's instances again.
@@ -444,26 +441,6 @@ impl Instances {
         (update_time * UPDATE_PAUSE_FACTOR).clamp(UPDATE_PAUSE_MIN, UPDATE_PAUSE_MAX)
     }
 }
-
-/// The most services that a balancer watches at once if each request selects its service by host
-/// name. Each configured route adds room for one more. The number is limited because each watch
-/// needs a blocking query. At the limit, a new service can only replace an existing one.
-const SERVICES_MAX: usize = 128;
-/// A service that was selected by host name is forgotten after this long without a request.
-const UNUSED_MS_MAX: u64 = 60_000;
-/// If a service does not exist, the balancer waits this long before it asks the catalog again.
-const MISSING_MS_MAX: u64 = 1000;
-/// How long a request waits for the first catalog read of its service. That read only takes longer
-/// if no server is reachable.
-const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
-/// Limits the CPU time spent on updating a service's instances. After each update, the balancer
-/// waits this many times the update's duration before it starts the next one.
-const UPDATE_PAUSE_FACTOR: u32 = 100;
-/// The shortest pause between two updates of a service's instances. The pause limits CPU use, and
-/// normally depends on how long the last catalog response took to process. A minimum is needed
-/// because a small response is quick to process, but still costs CPU time to fetch.
-const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(50);
-const UPDATE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Returns a pseudo-random number. Each thread has its own, randomly seeded sequence.
 pub fn random() -> u64 {

@@ -22,6 +22,17 @@ use tribune_os::net::tcp::{Keepalive, Observer};
 use super::lifetime::{Lifetime, LifetimeWatch, Stage};
 use super::limiter::PauseLimit;
 
+/// The shortest and the longest wait between checks of whether a closing socket still has unsent
+/// data. The longer the peer has accepted no data, the longer the wait.
+const CLOSING_WAIT_MIN: Duration = Duration::from_millis(10);
+const CLOSING_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How many keepalive packets a peer may ignore. These TCP probes are unrelated to the type
+/// `Probe`.
+const KEEPALIVE_PROBES: u32 = 3;
+/// The range of keepalive times that Linux accepts.
+const KEEPALIVE_MIN: Duration = Duration::from_secs(1);
+const KEEPALIVE_MAX: Duration = Duration::from_secs(32_767);
+
 /// A TCP connection from a client or to an instance.
 pub struct Socket {
     stream: TcpStream,
@@ -36,7 +47,7 @@ pub struct Socket {
     pause_limit: Option<PauseLimit>,
     /// The timer for checking on the peer, which runs while data may be in flight. At other times,
     /// TCP keepalive detects a dead peer.
-    next_check: Option<Pin<Box<Sleep>>>,
+    peer_check: Option<Pin<Box<Sleep>>>,
     /// True if the last write could not proceed because the kernel's send buffer is full.
     is_blocked: bool,
     /// The timer for checking whether all data has been sent. It exists only once the sending side
@@ -74,7 +85,7 @@ impl Socket {
             unread: None,
             dead_after,
             pause_limit,
-            next_check: None,
+            peer_check: None,
             is_blocked: false,
             unsent_check: None,
             lifetime: None,
@@ -135,22 +146,21 @@ impl Socket {
 
     /// Returns an error once the peer is dead, or has stopped reading for too long.
     fn poll_failure(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        while let Some(next_check) = &mut self.next_check {
-            ready!(next_check.as_mut().poll(context));
+        while let Some(peer_check) = &mut self.peer_check {
+            ready!(peer_check.as_mut().poll(context));
             let peer = self.observer.peer();
             let interval = self.check_interval();
             if peer.is_dead(self.dead_after) || self.is_stalled(peer.since_sent) {
                 self.reset_on_close();
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
-            // While sent data is outstanding, the timer `next_check` makes this loop check
-            // regularly that the peer is alive. Stop the timer once the peer has acknowledged all
-            // data, and none was sent for a whole `interval`. The next write starts it again.
+            // Stop checking on the peer once it has acknowledged all data, and none was sent for a
+            // whole `interval`. The next write starts the timer again.
             let needs_watching = self.is_blocked || !peer.has_all(interval);
             if !needs_watching {
-                self.next_check = None;
-            } else if let Some(next_check) = &mut self.next_check {
-                next_check.as_mut().reset(Instant::now() + interval);
+                self.peer_check = None;
+            } else if let Some(peer_check) = &mut self.peer_check {
+                peer_check.as_mut().reset(Instant::now() + interval);
             }
         }
         Poll::Pending
@@ -176,12 +186,12 @@ impl Socket {
             self.observer.count_written(bytes);
         }
         self.is_blocked = written.is_pending();
-        if self.next_check.is_none() {
-            let mut next_check = Box::pin(sleep(self.check_interval()));
+        if self.peer_check.is_none() {
+            let mut peer_check = Box::pin(sleep(self.check_interval()));
             // Polling the new timer registers the task's waker. A read that is already pending
             // would otherwise never be woken by the timer.
-            let _ = next_check.as_mut().poll(context);
-            self.next_check = Some(next_check);
+            let _ = peer_check.as_mut().poll(context);
+            self.peer_check = Some(peer_check);
         }
         if !self.is_blocked {
             return written;
@@ -217,7 +227,6 @@ impl Probe {
     }
 
     /// Waits until this connection should get no new requests, because it will soon have to close.
-    /// That happens, for example, when its TLS certificate is about to expire.
     pub async fn retired(self) {
         match self.stage {
             Some(stage) => stage.retired.cancelled().await,
@@ -246,7 +255,7 @@ impl Probe {
             if peer.is_dead(self.dead_after) {
                 return;
             }
-            sleep(pause.clamp(CLOSING_MIN, CLOSING_MAX)).await;
+            sleep(pause.clamp(CLOSING_WAIT_MIN, CLOSING_WAIT_MAX)).await;
         }
     }
 
@@ -338,19 +347,8 @@ impl AsyncWrite for Socket {
                 self.is_blocked = false;
                 return Poll::Ready(Ok(()));
             }
-            let wait = peer.since_sent.clamp(CLOSING_MIN, CLOSING_MAX);
+            let wait = peer.since_sent.clamp(CLOSING_WAIT_MIN, CLOSING_WAIT_MAX);
             self.unsent_check = Some(Box::pin(sleep(wait)));
         }
     }
 }
-
-/// The shortest and the longest wait between checks of whether a closing socket still has unsent
-/// data. The longer the peer has accepted no data, the longer the wait.
-const CLOSING_MIN: Duration = Duration::from_millis(10);
-const CLOSING_MAX: Duration = Duration::from_secs(1);
-/// How many keepalive packets a peer may ignore. These TCP probes are unrelated to the type
-/// `Probe`.
-const KEEPALIVE_PROBES: u32 = 3;
-/// The range of keepalive times that Linux accepts.
-const KEEPALIVE_MIN: Duration = Duration::from_secs(1);
-const KEEPALIVE_MAX: Duration = Duration::from_secs(32_767);

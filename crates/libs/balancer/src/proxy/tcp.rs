@@ -1,7 +1,10 @@
 //! Forwards whole TCP connections to instances.
 //!
-//! The handler of a connection may supply an `Exchange`, which is told what happens to it. HTTP
-//! requests use the same interface, so the outcome is reported as an HTTP status.
+//! `serve` lets a custom handler route a connection, and `serve_by_settings` follows the balancer's
+//! settings. Both then `connect` to an instance, and `carry` the bytes.
+//!
+//! A handler may supply an `Exchange`, an observer that is told what happens to the connection.
+//! HTTP requests use the same interface, so the outcome is reported as an HTTP status.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -26,14 +29,16 @@ use super::{services, tunnel};
 use crate::selection::Request;
 use crate::target::{OpenRequest, RequestResult};
 
+/// Limits how long the orderly shutdown of a denied client's connection may take.
+const DENIAL_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Asks the handler where a connection goes, connects to an instance there, and copies bytes
 /// between the client and the instance. Stops when the connection ends, or when the handler demands
 /// that it be closed.
 pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, addresses: Addresses) {
     let client_ip = addresses.client.ip().to_canonical();
-    // Ask `handler` for the backend that should get this connection, and close the connection if it
-    // names none. The pattern loses nothing by ignoring `Destination::Service`, because code
-    // outside this crate cannot create that variant.
+    // A handler outside this crate cannot create `Destination::Service`, so the pattern below fails
+    // only if the handler names no destination.
     let Some(Forward {
         destination: Destination::Backend(backend),
         exchange,
@@ -96,9 +101,8 @@ async fn carry(client: ClientStream, instance: InstanceStream, exchange: Option<
     if let Some(exchange) = exchange {
         exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
     }
-    // A `Probe` checks whether a socket is still connected, without reading from it. The tunnel
-    // needs one for the client and one for the instance, because it stops reading from a peer that
-    // has half-closed, and would otherwise not notice if that peer died.
+    // The tunnel stops reading from a peer that has half-closed, so it needs a probe of each socket
+    // to notice if that peer dies.
     let client_probe = socket_of(&client).probe();
     let instance_probe = instance_probe(&instance);
     let instance = WatchedInstance {
@@ -202,6 +206,3 @@ async fn connect(
 fn unavailable(text: String, failure: Failure) -> Refusal {
     Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure)
 }
-
-/// Limits how long the orderly shutdown of a denied client's connection may take.
-const DENIAL_TIME_MAX: Duration = Duration::from_secs(1);

@@ -28,19 +28,28 @@ use super::router::Exchange;
 use super::task::spawn_boxed;
 use crate::limits::Limits;
 
+/// The size limit that is used for a request body if no limit is configured. No body can reach it.
+const NO_BYTE_LIMIT: u64 = u64::MAX;
+const TOO_LONG: &str = "the body is longer than its limit";
+/// `RequestBody::gather` stops waiting for the end of a body once it has buffered this much.
+const GATHER_BYTES_MAX: usize = 16 << 10;
+/// The longest time that `RequestBody::gather` waits for the end of a body. A client that streams
+/// its body sees this delay once, at the start of its request.
+const GATHER_TIME_MAX: Duration = Duration::from_millis(50);
+/// How long a client may pause while the proxy discards the rest of its request. nginx uses the
+/// same limit.
+pub const DISCARD_SILENCE_MAX: Duration = Duration::from_secs(5);
+
 /// A handle to the body of a request. All clones read from the same upload.
 #[derive(Clone, Default)]
 pub struct RequestBody {
     /// The shared state of the body, or `None` if the request has no body.
     upload: Option<Rc<Upload>>,
-    /// The offset in `Upload::buffer` of the first byte that the current attempt has not yet sent
-    /// to the backend. It goes back to 0 when the request is retried, and when the buffer is freed
-    /// because the body is too long to keep.
+    /// The offset in `Upload::buffer` of the first byte that this attempt has not yet sent to the
+    /// instance.
     buffer_offset: usize,
     has_sent_trailers: bool,
-    /// The proxy may try several times to send a request to a backend, and each attempt has its own
-    /// `RequestBody`. This is the number of this one's attempt. Only the latest attempt may read
-    /// from the client.
+    /// The number of the delivery attempt to which this handle belongs.
     attempt: u32,
 }
 
@@ -58,9 +67,7 @@ pub struct Deadline {
     body: RequestBody,
 }
 
-/// The state of one request body. Each attempt to send the request to a backend has its own
-/// `RequestBody`, and all of them share this state. It includes the data received so far, so that a
-/// retry can send that data again.
+/// The state of one request body, which all attempts to deliver the request share.
 struct Upload {
     /// The part of the body that has not been read from the client. `None` after the body's end.
     source: RefCell<Option<Source>>,
@@ -78,12 +85,11 @@ struct Upload {
     /// When the latest frame arrived from the client, or the current attempt started.
     last_progress_at: Cell<Instant>,
     /// When the client's connection was last active. It is shared with that connection.
-    active_at: Rc<Cell<Instant>>,
+    connection_active_at: Rc<Cell<Instant>>,
     /// True if the instance is ready for more of the body, but the client has not sent any more.
     waits_for_client: Cell<bool>,
-    /// The number of the current attempt to send the request to a service instance. It rises with
-    /// each retry. Only the `RequestBody` with this number may read more of the body.
-    attempt: Cell<u32>,
+    /// The number of the latest delivery attempt, which alone may read more of the body.
+    latest_attempt: Cell<u32>,
     /// How long the rest of the body is read and discarded, once nobody needs it.
     discard_timeout: Duration,
     /// How many more bytes the client may send. `None` once the client has exceeded its limit.
@@ -112,9 +118,9 @@ impl RequestBody {
             has_begun: Cell::new(false),
             completed_at: Cell::new(None),
             last_progress_at: Cell::new(Instant::now()),
-            active_at: active_at.clone(),
+            connection_active_at: active_at.clone(),
             waits_for_client: Cell::new(false),
-            attempt: Cell::new(0),
+            latest_attempt: Cell::new(0),
             discard_timeout: limits.discard_timeout,
             allowed_bytes: Cell::new(Some(NO_BYTE_LIMIT)),
             exchange: OnceCell::new(),
@@ -194,11 +200,11 @@ impl RequestBody {
     /// Rewinds the body for another attempt. All other handles to it fail from now on.
     pub fn restart(&mut self) {
         let Some(upload) = &self.upload else { return };
-        upload.attempt.set(upload.attempt.get() + 1);
+        upload.latest_attempt.set(upload.latest_attempt.get() + 1);
         upload.last_progress_at.set(Instant::now());
         self.buffer_offset = 0;
         self.has_sent_trailers = false;
-        self.attempt = upload.attempt.get();
+        self.attempt = upload.latest_attempt.get();
     }
 
     /// Stops buffering the body, because the request will not be retried.
@@ -283,10 +289,8 @@ impl Deadline {
         if let Some(completed_at) = upload.completed_at.get() {
             return Some(completed_at);
         }
-        // A request's timeout normally does not run while the client is still uploading the body.
-        // But the proxy only starts to read the body once it has connected to a backend. Until
-        // then, the delay is not caused by the client, so let the timeout run from the start of the
-        // request.
+        // The proxy asks for the body only once it has connected to an instance. The client has not
+        // caused the delay until then, so the timeout runs from the start of the request.
         let has_asked_for_body = upload.has_begun.get() || upload.waits_for_client.get();
         if has_asked_for_body {
             None
@@ -331,11 +335,9 @@ impl Upload {
 
         self.has_begun.set(true);
         self.last_progress_at.set(Instant::now());
-        self.active_at.set(self.last_progress_at.get());
-        // Record the end of the upload, from which the timeout for the response counts. An HTTP/2
-        // client may have sent all the bytes that it announced, but not yet its trailers or the end
-        // of its stream. That already counts as the end of the upload, although the proxy keeps
-        // reading until the stream ends.
+        self.connection_active_at.set(self.last_progress_at.get());
+        // The upload is complete once all announced bytes have arrived, even if an HTTP/2 client
+        // has yet to send its trailers or the end of its stream.
         if has_ended || source.bytes_left() == Some(0) {
             self.completed_at.set(Some(self.last_progress_at.get()));
         }
@@ -343,6 +345,20 @@ impl Upload {
             *open_source = None;
         }
         Poll::Ready(Ok(data))
+    }
+
+    /// Appends `data` to the retry buffer. Once it is clear that the whole body will not fit, frees
+    /// the buffer instead, which rules out a retry.
+    fn keep_for_retry(&self, buffer: &mut Vec<u8>, data: &[u8]) {
+        let received_bytes = (buffer.len() + data.len()) as u64;
+        let body_bytes_min = received_bytes.saturating_add(self.bytes_to_come().unwrap_or(0));
+        let may_fit = body_bytes_min <= self.buffer_bytes_max.get() as u64;
+        if self.is_replayable.get() && may_fit {
+            buffer.extend_from_slice(data);
+        } else {
+            self.is_replayable.set(false);
+            *buffer = Vec::new();
+        }
     }
 
     /// Stores those of the client's trailers that may be forwarded, if any remain.
@@ -433,7 +449,7 @@ impl Body for RequestBody {
         let Some(upload) = &this.upload else {
             return Poll::Ready(None);
         };
-        if upload.attempt.get() != this.attempt {
+        if upload.latest_attempt.get() != this.attempt {
             return Poll::Ready(Some(Err(
                 "another attempt has taken the request over".into()
             )));
@@ -455,16 +471,7 @@ impl Body for RequestBody {
             return Poll::Ready(trailers.map(Frame::trailers).map(Ok));
         };
 
-        // Give up buffering as soon as it is clear that the whole body will not fit.
-        let received_bytes = (buffer.len() + data.len()) as u64;
-        let body_bytes_min = received_bytes.saturating_add(upload.bytes_to_come().unwrap_or(0));
-        let may_fit = body_bytes_min <= upload.buffer_bytes_max.get() as u64;
-        if upload.is_replayable.get() && may_fit {
-            buffer.extend_from_slice(&data);
-        } else {
-            upload.is_replayable.set(false);
-            *buffer = Vec::new();
-        }
+        upload.keep_for_retry(&mut buffer, &data);
         this.buffer_offset = buffer.len();
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
@@ -506,17 +513,3 @@ pub(super) fn head_of<B>(request: &Request<B>) -> Request<()> {
     *head.headers_mut() = request.headers().clone();
     head
 }
-
-/// The size limit that is used for a request body if no limit is configured. No body can reach it.
-const NO_BYTE_LIMIT: u64 = u64::MAX;
-const TOO_LONG: &str = "the body is longer than its limit";
-/// `RequestBody::gather` stops waiting for the end of a body once it has buffered this much.
-const GATHER_BYTES_MAX: usize = 16 << 10;
-/// The longest time that the proxy holds back a request whose body has an unknown length, before it
-/// forwards the request over HTTP/1. If a short body ends within this time, it can be sent with
-/// `Content-Length`, which old servers require. A client that streams its body sees this delay
-/// once, at the start of its request.
-const GATHER_TIME_MAX: Duration = Duration::from_millis(50);
-/// How long a client may pause while the proxy discards the rest of its request. nginx uses the
-/// same limit.
-pub const DISCARD_SILENCE_MAX: Duration = Duration::from_secs(5);

@@ -1,4 +1,7 @@
 //! The state of a client's connection, and the rules for when it has been idle for too long.
+//!
+//! An idle connection closes after `idle_timeout`. It may be *evicted* sooner, to make room for new
+//! clients once the proxy has reached `max_connections`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -21,17 +24,20 @@ use crate::proxy::services::random;
 use crate::proxy::socket::Probe;
 use crate::proxy::tls::{ClientStream, socket_of};
 
+/// While clients wait for the connection limit, each thread closes up to this many idle connections
+/// at a time.
+const EVICTIONS_MAX: usize = 16;
+/// How long a connection must be idle before it may be closed to admit another client.
+const EVICTABLE_AFTER: Duration = Duration::from_secs(1);
+
 /// The connection of a client.
 pub struct Client {
     pub address: SocketAddr,
     pub has_tls: bool,
     /// Monitors the client's socket without owning it.
     pub probe: Probe,
-    /// Decides whether to allow each request on this connection, and where to send it. A program
-    /// that uses this crate can supply such a handler when it admits the connection.
-    ///
-    /// If it supplies none, the listener's settings decide. Those settings are looked up for each
-    /// request, because a configuration reload replaces them.
+    /// Allows and routes each request on this connection. If this is `None`, the listener's
+    /// settings decide. They are looked up for each request, because a reload replaces them.
     pub handler: Option<Rc<dyn Handler>>,
     pub forwarded: LastForwarded,
     /// The upstream connections that this client has authenticated with NTLM or Negotiate.
@@ -82,9 +88,8 @@ impl Clients {
         self.by_number.borrow_mut().remove(&number);
     }
 
-    /// Closes idle upstream connections to service instances that no longer exist. This covers only
-    /// the upstream connections that are reserved for one client, because they began with a header
-    /// that names the client's address (the PROXY protocol).
+    /// Closes each client's private upstream connections that are idle and lead to instances that
+    /// no longer exist.
     pub fn close_unused(&self) {
         for client in self.by_number.borrow().values() {
             client.private_upstreams.close_unused();
@@ -219,9 +224,3 @@ impl Drop for ClientRequest {
         client.last_at.set(Instant::now());
     }
 }
-
-/// While clients wait for the connection limit, each thread closes up to this many idle connections
-/// at a time.
-const EVICTIONS_MAX: usize = 16;
-/// How long a connection must be idle before it may be closed to admit another client.
-const EVICTABLE_AFTER: Duration = Duration::from_secs(1);

@@ -1,13 +1,13 @@
 //! A layer between an HTTP/1.1 client and hyper that adds what hyper lacks. It encodes unusual
-//! request targets, sends interim (1xx) responses, drains the rest of a rejected request, lets a
-//! half-closed client wait for its response, and resets the connection if a response is truncated.
+//! URLs, sends interim (1xx) responses, drains the rest of a rejected request, and resets the
+//! connection if a response is truncated. Requests talk to it through a shared `Http1Link`.
 //!
-//! hyper owns the `ClientIo`, so requests talk to it through the flags of a shared `Http1Link`:
-//! - `is_writing`: the socket has not yet accepted all output. `is_busy`: that, or a request is
-//!   open.
-//! - `has_ended`: the client has *half-closed*. It has closed its sending side, but may still read.
-//! - `has_half_closed`: a short wait after that has passed, so the instance is to be told.
-//! - `needs_reset`: a request has set this, because only a close marks the end of its response.
+//! It also lets a client wait for its response after a *half-close*, in which the client closes its
+//! sending side but may still read. hyper would drop the request, so the half-close is hidden:
+//! 1. When the half-close arrives, `link.has_ended` is set.
+//! 2. After a short silence of the instance, `link.has_half_closed` is set, which passes the
+//!    half-close on to the instance.
+//! 3. After the rest of `half_close_timeout`, hyper sees the half-close and drops the request.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -27,12 +27,16 @@ use crate::proxy::upload::DISCARD_SILENCE_MAX;
 use crate::request_lines::{Reader, RequestLines};
 use crate::short_write::poll_write_parts;
 
+/// How long the proxy waits before it passes a client's half-close to the instance. Many servers
+/// drop a request when they see a half-close, and most responses arrive within this time.
+const HALF_CLOSE_DELAY: Duration = Duration::from_secs(1);
+
 /// A client's connection, as hyper reads from it and writes to it.
 pub struct ClientIo {
     stream: ClientStream,
     /// Parses the client's bytes to find where each request starts and ends. It also
     /// percent-encodes the characters in URLs that hyper would reject.
-    requests: RequestLines,
+    request_parser: RequestLines,
     /// Bytes from the client that hyper has not read yet, with invalid characters in their URLs
     /// already percent-encoded. hyper receives these before anything more is read from the socket.
     encoded: Bytes,
@@ -40,17 +44,12 @@ pub struct ClientIo {
     /// The unsent part of the interim responses that are currently being written.
     unsent_interim: Bytes,
     /// The time of the last write to the client, if the client was then still sending its request.
-    ///
-    /// After such an early response, the proxy reads and discards the rest of the request, because
-    /// closing the socket with unread data could destroy the response. It gives up at this time
-    /// plus `discard_timeout`.
+    /// The `discard_timeout` for draining the rest of that request counts from this time.
     answered_at: Option<Instant>,
     /// Set once the rest of a rejected request is being read and discarded.
     drain: Option<Drain>,
-    /// A client that has closed its sending side may still be waiting for its response, or may be
-    /// gone. This timer makes the proxy drop the request if no response data arrives for
-    /// `half_close_timeout`. `poll_half_close` starts the timer, each write restarts it, and the
-    /// flush of a complete response removes it.
+    /// Measures the instance's silence after the client's half-close. Each write restarts the
+    /// timer, and the flush of a complete response removes it.
     half_close_timer: Option<Pin<Box<Sleep>>>,
     has_shut_down: bool,
     half_close_timeout: Duration,
@@ -72,14 +71,14 @@ impl ClientIo {
         link: Arc<Http1Link>,
         limits: &Limits,
     ) -> ClientIo {
-        let mut requests = RequestLines::new(Reader::Proxy);
+        let mut request_parser = RequestLines::new(Reader::Proxy);
         ClientIo {
             stream,
-            encoded: requests
+            encoded: request_parser
                 .encode(prefix)
                 .unwrap_or_else(|| prefix.to_vec())
                 .into(),
-            requests,
+            request_parser,
             link,
             unsent_interim: Bytes::new(),
             answered_at: None,
@@ -89,6 +88,11 @@ impl ClientIo {
             half_close_timeout: limits.half_close_timeout,
             discard_timeout: limits.discard_timeout,
         }
+    }
+
+    /// Returns true if the client has sent only part of a request so far.
+    fn is_mid_request(&self) -> bool {
+        self.request_parser.is_inside()
     }
 
     /// Sends the queued interim responses, unless hyper is in the middle of writing a response.
@@ -112,7 +116,7 @@ impl ClientIo {
     fn after_write(&mut self, written: &Poll<io::Result<usize>>, length: usize) {
         let has_written_all = matches!(written, Poll::Ready(Ok(count)) if *count == length);
         self.link.is_writing.store(!has_written_all, Relaxed);
-        self.answered_at = if self.requests.is_inside() {
+        self.answered_at = if self.is_mid_request() {
             Some(Instant::now())
         } else {
             None
@@ -135,13 +139,9 @@ impl ClientIo {
                 .half_close_timer
                 .get_or_insert_with(|| Box::pin(sleep(wait)));
             ready!(timer.as_mut().poll(context));
-            // The client has closed its sending side, and the service instance has sent nothing for
-            // the time `wait`. The first time that happens, pass the half-close on to the instance.
-            // This is not done earlier, because many servers drop a request when they see a
-            // half-close. The second time, stop waiting for the response.
-            //
-            // The silence does not count while a write to the client is blocked, because then the
-            // client is slow, and not the instance.
+            // The first expiry passes the half-close on to the instance, and the second ends the
+            // wait. An expiry during a blocked write does not count, because the client is then
+            // slow, and not the instance.
             if !self.link.is_writing.load(Relaxed) {
                 let is_second_expiry = self.link.has_half_closed.swap(true, Relaxed);
                 if is_second_expiry {
@@ -153,26 +153,21 @@ impl ClientIo {
         Poll::Ready(())
     }
 
-    /// The client has closed its sending side. Returns true if that must be hidden from hyper,
-    /// which would otherwise drop the request before the client has its response.
-    ///
-    /// Hiding is pointless if no response is outstanding, or if the client stopped in the middle of
-    /// its request. A `half_close_timeout` of zero turns it off.
+    /// Returns true if a client's half-close must be hidden from hyper. That is pointless if no
+    /// response is outstanding, or if the client stopped in the middle of its request. A
+    /// `half_close_timeout` of zero turns the hiding off.
     fn should_hide_half_close(&self) -> bool {
-        let is_request_cut_off = self.requests.is_inside();
-        self.link.is_busy() && !is_request_cut_off && !self.half_close_timeout.is_zero()
+        self.link.is_busy() && !self.is_mid_request() && !self.half_close_timeout.is_zero()
     }
 
-    /// Returns how long to wait for response data after the client has closed its sending side.
-    ///
-    /// `half_close_timeout` is split into two waits. After a short first wait, the proxy passes the
-    /// half-close on to the service instance. After the rest of the timeout, it drops the request.
+    /// Returns the current one of the two waits that make up `half_close_timeout`: a short one
+    /// before the half-close is passed on to the instance, and the rest afterwards.
     fn half_close_wait(&self) -> Duration {
-        let first_stage = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
+        let first_wait = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
         if self.link.has_half_closed() {
-            self.half_close_timeout - first_stage
+            self.half_close_timeout - first_wait
         } else {
-            first_stage
+            first_wait
         }
     }
 
@@ -188,15 +183,13 @@ impl ClientIo {
             }
         });
         let mut buffer = [0; 8 << 10];
-        while self.requests.is_inside() && silence.as_mut().poll(context).is_pending() {
+        while self.request_parser.is_inside() && silence.as_mut().poll(context).is_pending() {
             let mut read = ReadBuf::new(&mut buffer);
             match ready!(Pin::new(&mut self.stream).poll_read(context, &mut read)) {
                 Ok(()) if !read.filled().is_empty() => {
-                    // These bytes of the rejected request are discarded. But pass them to the
-                    // parser `self.requests` first, so that it notices the end of the request and
-                    // stops this loop. The parser's method `encode` also returns the bytes with
-                    // their URLs percent-encoded, which is not needed here.
-                    self.requests.encode(read.filled());
+                    // The request parser must see the discarded bytes, so that it notices the end
+                    // of the request. Its encoded output is not needed.
+                    self.request_parser.encode(read.filled());
                     silence
                         .as_mut()
                         .reset((Instant::now() + DISCARD_SILENCE_MAX).min(*deadline));
@@ -232,13 +225,11 @@ impl AsyncRead for ClientIo {
                 this.link.has_ended.store(true, Relaxed);
                 return this.poll_half_close(context).map(Ok);
             }
-            let Some(encoded) = this.requests.encode(new_bytes) else {
-                // The bytes that were just read from the client contain no URL that needs
-                // percent-encoding. They are already in hyper's `buffer`, and can stay as they are.
+            let Some(encoded) = this.request_parser.encode(new_bytes) else {
+                // No URL needs percent-encoding, so the new bytes stay in hyper's buffer.
                 return Poll::Ready(Ok(()));
             };
-            // A URL in the new bytes needed percent-encoding. Remove the raw bytes from hyper's
-            // buffer, and give it the encoded bytes instead.
+            // Replace the raw bytes in hyper's buffer with the percent-encoded ones.
             buffer.set_filled(filled_before);
             this.encoded = encoded.into();
         }
@@ -283,9 +274,7 @@ impl AsyncWrite for ClientIo {
         ready!(this.send_interim(context))?;
         if this.half_close_timer.is_some() && !this.link.is_busy() {
             this.half_close_timer = None;
-            // The client has half-closed. That was hidden from hyper, which would otherwise have
-            // dropped the request. The response is complete, so wake hyper to let it read the end
-            // of the stream.
+            // The response is complete, so wake hyper to let it see the client's half-close.
             context.waker().wake_by_ref();
         }
         Pin::new(&mut this.stream).poll_flush(context)
@@ -306,18 +295,16 @@ impl AsyncWrite for ClientIo {
         }
         if this.has_shut_down {
             this.link.is_writing.store(false, Relaxed);
-            // `needs_reset` is set for a response whose end is marked only by closing the
-            // connection. It makes the socket close with a TCP reset, so that the client does not
-            // take a truncated response for a complete one. If no response is in progress any more,
-            // the client has got all of it, so clear the flag.
+            // A TCP reset tells the client that its response is truncated. If no response is in
+            // progress any more, the client has got all of it and needs no reset.
             if !this.link.is_busy() {
                 this.link.needs_reset.store(false, Relaxed);
             }
         }
-        // If the client is still sending its request, read and discard the remainder. Do not wait
-        // for the socket's shutdown to finish first. The shutdown may be waiting for the client to
-        // read the response, and many clients read only after they have sent their whole request.
-        if this.requests.is_inside() {
+        // Drain the request without waiting for the socket's shutdown. The shutdown may be waiting
+        // for the client to read, and many clients read only after they have sent their whole
+        // request.
+        if this.is_mid_request() {
             ready!(this.poll_drain(context));
         }
         if this.has_shut_down {
@@ -327,10 +314,6 @@ impl AsyncWrite for ClientIo {
         }
     }
 }
-
-/// How long the proxy waits before it passes a client's half-close to the instance. Many servers
-/// drop a request when they see a half-close, and most responses arrive within this time.
-const HALF_CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

@@ -68,9 +68,8 @@ pub async fn serve(
         answer(worker.clone(), open, request)
     });
     let mut server = Builder::new();
-    let no_timeout = None;
     server
-        .header_read_timeout(no_timeout)
+        .header_read_timeout(None)
         .max_buf_size(limits.max_header_bytes as usize);
     // Setting `max_headers` at all makes hyper allocate for each request, so the default is left
     // unset.
@@ -79,10 +78,9 @@ pub async fn serve(
     }
     let connection = server.serve_connection(stream, service).with_upgrades();
     let shut_down = UpgradeableConnection::graceful_shutdown;
-    // `until_end` takes a future that tells it to close a connection that has become too old, as
-    // when its certificate is about to expire. Pass one that never completes. Closing an idle
-    // HTTP/1 connection is risky, because the client might just be sending a request that it cannot
-    // retry. Instead, `answer` adds `Connection: close` to the next response.
+    // Do not close an idle HTTP/1 connection because of its age: the client might just be sending a
+    // request that it cannot retry. Instead, `answer` adds `Connection: close` to the next
+    // response.
     let never_retired = pending();
     until_end(
         connection,
@@ -104,7 +102,7 @@ async fn answer(
 ) -> Result<Response<ClientBody>, Infallible> {
     let ClientRequest(client) = &open.counted;
     let link = &open.link;
-    let is_request_complete = request.body().is_end_stream();
+    let has_no_request_body = request.body().is_end_stream();
     let is_http10 = request.version() == Version::HTTP_10;
     // Each arriving part of the body updates `last_at`, from which the idle timeout counts.
     let request =
@@ -133,13 +131,10 @@ async fn answer(
     if is_http10 && response.body().size_hint().exact().is_none() {
         link.reset_unless_complete();
     }
-    // Yield before writing, so that the other ready tasks of this thread do their reads first, and
-    // the writes then follow one another. That makes better use of the CPU's caches than
-    // alternating between reads and writes.
-    //
-    // Do not yield if the request's body is still arriving: hyper would drop our response if the
-    // client aborted its upload during the yield.
-    if is_request_complete {
+    // Yield, so that this thread's tasks all read first and then all write, which makes better use
+    // of the CPU's caches. Do not yield while the request's body is arriving, because hyper would
+    // drop the response if the client aborted its upload meanwhile.
+    if has_no_request_body {
         rounds::before_write().await;
     }
 
@@ -209,8 +204,7 @@ impl Body for ClientBody {
             exchange,
             ..
         } = &mut *self;
-        // `has_client_closed` only affects what is reported to `exchange`, the optional observer of
-        // this request. If there is no observer, skip looking up whether the client has closed.
+        // Only the request's observer needs to know whether the client has closed.
         let has_client_closed = exchange.is_some() && request.link.has_ended();
         let mut watched = WatchedBody {
             body,

@@ -40,6 +40,8 @@ use crate::proxy::task::spawn_boxed;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
 
+const PING_INTERVAL: Duration = Duration::from_secs(20);
+
 /// Accepts streams until the connection ends.
 struct Streams<'a> {
     connection: Connection<PacedFrames<ClientStream>, Bytes>,
@@ -102,44 +104,39 @@ pub async fn serve(
         worker,
         client,
     };
-    // This future completes when the connection is near the end of its allowed lifetime.
-    let retired = client.probe.clone().retired();
+    let end_of_lifetime = client.probe.clone().retired();
     Ok(until_end(
         streams,
         begin_shutdown,
         is_delivering,
-        retired,
+        end_of_lifetime,
         worker,
         client,
     )
     .await?)
 }
 
-/// Estimates how long the client of a closing connection has gone without reading. The proxy keeps
-/// the connection open for a client that may still be reading a response, and gives up when this
-/// time grows too long. `None` means that the proxy should not wait at all.
+/// Estimates how long the client of a closing connection has gone without reading. Returns `None`
+/// if the proxy should not wait for the client at all.
 ///
-/// `since_shutdown` is the time since the connection began to shut down. In `last_undelivered_at`,
-/// this function remembers between calls when it last saw data that had not reached the client yet.
+/// Both times count from the start of the connection's shutdown. `last_undelivered_at`
+/// remembers between calls when data was last seen that had not reached the client yet.
 fn reading_pause(
     client: &Client,
     since_shutdown: Duration,
     last_undelivered_at: &Cell<Duration>,
 ) -> Option<Duration> {
-    let pause_with_undelivered_data = client.probe.pause();
-    if let Some(pause) = pause_with_undelivered_data {
+    if let Some(pause) = client.probe.pause() {
+        // Some data has not reached the client yet.
         last_undelivered_at.set(since_shutdown);
         return Some(pause);
     }
-    // All data has reached the client's kernel, but the client program may not have read it yet.
-    // The proxy would normally keep the connection open for a while, to give the program time. It
-    // does not if it has reached `max_connections`, because new clients need the room.
+    // All data has reached the client's kernel, but the client program may not have read it yet. Do
+    // not wait for that at `max_connections`, because new clients need the room.
     if client.pause_limit.limiter.is_full() {
         return None;
     }
-    // The proxy cannot see whether the client program reads the data that has reached its kernel.
-    // So assume that it has read nothing since the last data was delivered, and return the time
-    // since then. The caller closes the connection when that time grows too long.
+    // The proxy cannot see the client program's reads, so assume none since the last delivery.
     Some(since_shutdown - last_undelivered_at.get())
 }
 
@@ -199,11 +196,7 @@ async fn serve_stream(
     );
     let answering = async {
         if is_too_large(request.headers(), limits.max_header_bytes) {
-            let text = "the head of the request is longer than max_header_bytes";
-            return Answer::of(Refusal::new(
-                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-                text,
-            ));
+            return Answer::of(head_too_large());
         }
         worker
             .answer(request, client, InterimChannel::Http2(&responder))
@@ -236,8 +229,7 @@ async fn serve_stream(
         return;
     }
 
-    // Send the response's body. Stop early if the request's deadline passes, or if the code that
-    // routed the request reports that the client has lost its permission.
+    // Send the response's body, until the deadline passes or the client loses its permission.
     let overdue = async {
         let Some(deadline) = &deadline else {
             return pending().await;
@@ -249,9 +241,7 @@ async fn serve_stream(
     let mut watched = WatchedBody {
         body: &mut body,
         exchange: exchange.as_deref(),
-        // This flag means that the client has closed the sending side of its TCP connection, so
-        // that an aborted response is not blamed on the instance. The proxy tracks that only for
-        // HTTP/1 clients.
+        // The proxy tracks a half-close only for HTTP/1 clients.
         has_client_closed: false,
     };
     let revoked = poll_fn(|context| match &exchange {
@@ -261,12 +251,15 @@ async fn serve_stream(
     tokio::select! {
         () = send_body(&mut stream, peer, &mut watched, on_pause) => {}
         () = overdue => end_overdue(&mut stream, &mut body, exchange.as_deref()),
-        // The client can lose its permission while it receives the response, for example because an
-        // intention has changed. Abort the response then, provided that it comes from an instance.
-        // A response from the proxy itself must finish, because it may be the 403 that tells the
-        // client about the denial.
+        // A loss of permission aborts only an instance's response. The proxy's own response must
+        // finish, because it may be the 403 that tells the client about the denial.
         () = revoked, if is_from_instance => end_early(&mut stream, body.status_of_denial()),
     }
+}
+
+fn head_too_large() -> Refusal {
+    let text = "the head of the request is longer than max_header_bytes";
+    Refusal::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text)
 }
 
 /// Aborts a response that has missed its deadline. A timeout is reported for the service instance
@@ -308,8 +301,7 @@ fn end_early(stream: &mut SendStream<Bytes>, status: Option<HeaderMap>) {
 async fn stalled(pause_limit: &PauseLimit, peer: &Peer) {
     loop {
         peer.writable().await;
-        let pause_is_too_long = pause_limit.end();
-        pause_is_too_long.await;
+        pause_limit.end().await;
         if !peer.is_blocked() {
             return;
         }
@@ -331,8 +323,6 @@ fn split(response: Response<ResponseBody>) -> (Response<()>, ResponseBody) {
     }
     (Response::from_parts(head, ()), body)
 }
-
-const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 #[cfg(test)]
 mod tests {

@@ -64,8 +64,16 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
         }
     }
 
-    // The client has sent no forwarding headers, or is not trusted to send any. So `Forwarded` and
-    // `X-Forwarded-For` will name only this client.
+    set_single_hop(headers, client, scheme, host);
+}
+
+/// Sets forwarding headers that name only this client, which has sent none that can be believed.
+fn set_single_hop(
+    headers: &mut HeaderMap,
+    client: &ClientInfo<'_>,
+    scheme: &'static str,
+    host: Option<HeaderValue>,
+) {
     let host_text = host.as_ref().and_then(|host| host.to_str().ok());
     let mut cache = client.last.borrow_mut();
     let is_for_other_host = cache
@@ -119,25 +127,55 @@ fn has_unusual_spelling(name: &HeaderName) -> bool {
         .contains(|character: char| character != '-' && !character.is_ascii_alphanumeric())
 }
 
-/// Appends this hop to the forwarding headers that a trusted proxy has sent.
-///
-/// The earlier hops come from `X-Forwarded-For`, or from `Forwarded` if the former is absent. Both
-/// headers then list those hops and this one. The received text of `Forwarded` is kept if it agrees
-/// with them, because it may say more about each hop.
+/// Appends this hop to the forwarding headers that a trusted proxy has sent, and makes them list
+/// the same hops. The received text of `Forwarded` is kept if it agrees with `X-Forwarded-*`,
+/// because it may say more about each hop. Otherwise, it is rebuilt.
 fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     let mut forwarded = joined(headers, &FORWARDED);
     let mut forwarded_for = joined(headers, &X_FORWARDED_FOR);
     // An invalid `Forwarded` header is treated as absent.
     let forwarded_hops = parse(&forwarded).unwrap_or_default();
-    // Save the scheme and the host with which the request reached this proxy. They go into
-    // `X-Forwarded-Proto` and `X-Forwarded-Host` if no earlier proxy has reported the scheme and
-    // the host that the original client used.
+    // This hop's scheme and host are used if no earlier proxy has reported the original ones.
     let own_scheme = this_hop.scheme.clone();
     let own_host = this_hop.host.clone();
 
-    // `chain` lists all hops, from the original client to this one.
+    let chain = chain_of(headers, &forwarded_for, &forwarded_hops, this_hop);
+
+    let keeps_forwarded = lacks_only_last_hop(&forwarded_hops, &chain);
+    let hops_in_forwarded = if keeps_forwarded {
+        forwarded_hops.len()
+    } else {
+        forwarded.clear();
+        0
+    };
+    for Hop { name, scheme, host } in chain.iter().skip(hops_in_forwarded) {
+        write_hop(&mut forwarded, name, scheme.as_deref(), host.as_deref());
+    }
+    complete_forwarded_for(&mut forwarded_for, &chain);
+
+    // The first hop supplies the scheme and the host that the original client used.
+    let most_detailed = if keeps_forwarded && !forwarded_hops.is_empty() {
+        forwarded_hops
+    } else {
+        chain
+    };
+    let first_hop = most_detailed.into_iter().next().unwrap_or_default();
+    replace_header(headers, FORWARDED, forwarded);
+    replace_header(headers, X_FORWARDED_FOR, forwarded_for);
+    add_if_missing(headers, X_FORWARDED_PROTO, first_hop.scheme.or(own_scheme));
+    add_if_missing(headers, X_FORWARDED_HOST, first_hop.host.or(own_host));
+}
+
+/// Lists all hops, from the original client to `this_hop`. The earlier ones come from
+/// `X-Forwarded-For`, or from `Forwarded` if the former is absent.
+fn chain_of(
+    headers: &HeaderMap,
+    forwarded_for: &str,
+    forwarded_hops: &[Hop],
+    this_hop: Hop,
+) -> Vec<Hop> {
     let mut chain = if forwarded_for.is_empty() {
-        forwarded_hops.clone()
+        forwarded_hops.to_vec()
     } else {
         forwarded_for
             .split(',')
@@ -151,35 +189,7 @@ fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
         first.scheme = first_of(&joined(headers, &X_FORWARDED_PROTO)).or(first.scheme.take());
         first.host = first_of(&joined(headers, &X_FORWARDED_HOST)).or(first.host.take());
     }
-
-    // If the received `Forwarded` header lists the same earlier hops as `chain`, append this hop to
-    // it. Otherwise, rebuild the header from `chain`.
-    let keeps_forwarded = lacks_only_last_hop(&forwarded_hops, &chain);
-    let hops_in_forwarded = if keeps_forwarded {
-        forwarded_hops.len()
-    } else {
-        forwarded.clear();
-        0
-    };
-    for Hop { name, scheme, host } in chain.iter().skip(hops_in_forwarded) {
-        write_hop(&mut forwarded, name, scheme.as_deref(), host.as_deref());
-    }
-    complete_forwarded_for(&mut forwarded_for, &chain);
-
-    // Choose the list of hops whose first entry will supply the scheme and the host that the
-    // original client used. `forwarded_hops` comes from the received `Forwarded` header, which can
-    // name both. Use it if that header agrees with `X-Forwarded-For`. Otherwise use `chain`, in
-    // which the `X-Forwarded-*` headers take precedence.
-    let most_detailed = if keeps_forwarded && !forwarded_hops.is_empty() {
-        forwarded_hops
-    } else {
-        chain
-    };
-    let first_hop = most_detailed.into_iter().next().unwrap_or_default();
-    replace_header(headers, FORWARDED, forwarded);
-    replace_header(headers, X_FORWARDED_FOR, forwarded_for);
-    add_if_missing(headers, X_FORWARDED_PROTO, first_hop.scheme.or(own_scheme));
-    add_if_missing(headers, X_FORWARDED_HOST, first_hop.host.or(own_host));
+    chain
 }
 
 /// Returns true if `received` describes the same hops as `chain`, except for the last one.
@@ -228,12 +238,8 @@ impl Hop {
         }
     }
 
-    /// Checks whether `X-Forwarded-For` and `Forwarded` agree about one hop. `self` normally comes
-    /// from the `X-Forwarded-*` headers, and `other` comes from `Forwarded`.
-    ///
-    /// Both must have the same name. If `self` has a scheme or a host, `other` must have the same
-    /// one. `other` may have details that `self` lacks, because `X-Forwarded-For` lists only
-    /// addresses.
+    /// Returns true if `other`, a hop from `Forwarded`, agrees with this hop. It may add a scheme
+    /// or a host that this hop lacks, because `X-Forwarded-For` lists only addresses.
     fn is_confirmed_by(&self, other: &Hop) -> bool {
         let agrees =
             |value: &Option<String>, other: &Option<String>| value.is_none() || value == other;

@@ -1,5 +1,9 @@
 //! Validates and adapts the headers of a request and of its response as they pass the balancer.
 //!
+//! `prepare_request` normalizes the host and the path, joins the cookies, removes the hop-by-hop
+//! headers, and adds the forwarding headers. `prepare_response` settles the body's length, and
+//! removes the hop-by-hop headers. `prepare_for_http2` adapts a head that is sent over HTTP/2.
+//!
 //! Source: RFC 9110, section 7.6.1; RFC 9112, section 6.3.
 
 use hyper::header::{
@@ -145,7 +149,11 @@ fn normalize_target(parts: &mut Parts) -> Result<(), BadRequest> {
         }
         (None, None) => return Err(BadRequest::NoHost),
     }
+    check_path(parts)
+}
 
+/// Accepts a URI that is only an absolute path with its query, or the `*` of an `OPTIONS` request.
+fn check_path(parts: &Parts) -> Result<(), BadRequest> {
     let path = parts.uri.path();
     let is_plain_path = path.starts_with('/') && parts.uri.authority().is_none();
     if is_plain_path {
@@ -231,7 +239,7 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
         .get_all(TE)
         .iter()
         .any(|te| list_items(te.as_bytes()).any(is_trailers));
-    let wants_upgrade = remove_connection_headers(headers);
+    let connection_lists_upgrade = remove_connection_headers(headers);
     if accepts_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -240,7 +248,7 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
     let Some(protocol) = protocol else {
         return false;
     };
-    if !wants_upgrade || is_ignored_upgrade(protocol.as_bytes()) {
+    if !connection_lists_upgrade || is_ignored_upgrade(protocol.as_bytes()) {
         return false;
     }
     headers.insert(UPGRADE, protocol);

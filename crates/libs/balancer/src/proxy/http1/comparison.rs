@@ -38,9 +38,8 @@ pub fn compare_response(bytes: &[u8]) {
     let ours = block_on(read_ourselves(bytes));
     let hypers = block_on(read_with_hyper(bytes));
     let has = |text: &[u8]| contains_ignore_case(bytes, text);
-    // Our parser and hyper differ on purpose if a response header contains a control character.
-    // hyper accepts the response and silently drops that header, while our parser rejects the whole
-    // response.
+    // hyper silently drops a header with a control character, while our parser rejects the whole
+    // response on purpose.
     let has_control_character = bytes
         .iter()
         .any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
@@ -52,14 +51,17 @@ pub fn compare_response(bytes: &[u8]) {
                 (status, fields(headers)),
                 (their_status, fields(their_headers))
             );
-            let common = body.data.len().min(their_body.data.len());
+            let common_bytes = body.data.len().min(their_body.data.len());
             let is_chunked = has(b"chunked");
             let are_both_complete = body.is_complete && their_body.is_complete;
             // Our parser and hyper accept different whitespace and line endings in a chunked body,
             // so one of them may fail earlier than the other. In that case, compare only the part
             // of the body that both have read.
             if is_chunked && !are_both_complete {
-                assert_eq!(body.data.get(..common), their_body.data.get(..common));
+                assert_eq!(
+                    body.data.get(..common_bytes),
+                    their_body.data.get(..common_bytes)
+                );
             } else {
                 assert_eq!(body, their_body);
             }
@@ -82,24 +84,22 @@ pub fn compare_response(bytes: &[u8]) {
 /// # Panics
 /// Panics if a body changes or is lost.
 pub fn compare_requests(bytes: &[u8]) {
-    let plain = block_on(bodies_of_requests(bytes));
+    let plain_bodies = block_on(bodies_of_requests(bytes));
     for reader in [request_lines::Reader::Proxy, request_lines::Reader::Api] {
         let mut lines = RequestLines::new(reader);
         let mut encoded_bytes = Vec::new();
-        // Feed the input to the encoder in pieces, as if it arrived over a network. Derive the size
-        // of the pieces from the input's length, so that different test inputs are split at
-        // different places.
+        // Feed the encoder in pieces, as a network would. Their size varies with the input's
+        // length, so that different inputs are split at different places.
         let piece_bytes = 1 + bytes.len() % 50;
         for part in bytes.chunks(piece_bytes) {
             encoded_bytes.extend(lines.encode(part).unwrap_or_else(|| part.to_vec()));
         }
-        let encoded = block_on(bodies_of_requests(&encoded_bytes));
-        // `plain` holds the request bodies that hyper found in the original input, and `encoded`
-        // those that it found after the URLs were percent-encoded. `encoded` may have more entries.
-        // hyper stops at the first invalid URL, and the encoding may have made that URL valid.
+        let encoded_bodies = block_on(bodies_of_requests(&encoded_bytes));
+        // The encoded input may yield more bodies, because hyper stops at the first invalid URL,
+        // and the encoding may have made that URL valid.
         assert!(
-            encoded.starts_with(&plain),
-            "{reader:?}: {encoded:?} instead of {plain:?}"
+            encoded_bodies.starts_with(&plain_bodies),
+            "{reader:?}: {encoded_bodies:?} instead of {plain_bodies:?}"
         );
     }
 }
@@ -167,8 +167,7 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
         let (head, body) = response.await.ok()?.into_parts();
         Some((head.status, head.headers, content_of(body).await))
     };
-    // Drop `sender`, so that hyper's `connection` future ends after this one response. Then run
-    // `connection`, which does the I/O, together with `reading`, which collects the response.
+    // Without a sender, hyper's `connection` future ends after this one response.
     drop(sender);
     let (_, message) = tokio::join!(biased; connection, reading);
     message

@@ -41,19 +41,16 @@ use crate::limits::Limits;
 
 pub struct Http1 {
     pub address: String,
-    /// A handle to the underlying socket that does not read or write. The proxy uses it, for
-    /// example, to ask whether the connection has become too old for new requests.
+    /// Monitors the socket, for example to learn that it has become too old for new requests.
     probe: Probe,
     reader: Reader<ReadHalf<InstanceStream>>,
-    /// The sending half of the connection to the backend. A new request can be sent only while this
-    /// is `Some`. It is `None` while a request is being written, and after a write has failed. It
-    /// is also `None` once the proxy has closed this half because the client closed its own.
+    /// The sending half of the connection. It is `None` while a request is being written, after a
+    /// write has failed, and once a client's half-close has been passed on to the instance.
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
-    /// The connection of the client whose request was last sent to the backend. If that client
-    /// closes its sending side, the proxy does the same towards the backend. `None` for an HTTP/2
-    /// client, which resets its stream instead.
+    /// The connection of the latest request's client, whose half-close is passed on to the
+    /// instance. `None` for an HTTP/2 client, which resets its stream instead.
     client: Option<Arc<Http1Link>>,
 }
 
@@ -89,9 +86,8 @@ impl Http1 {
         })
     }
 
-    /// Returns true if another request can be written to this connection. That is not the case
-    /// while the last request is still being written, after a write has failed, or once the proxy
-    /// has closed the connection's sending side.
+    /// Returns true if the last request has been written in full, and the connection's sending side
+    /// is still open for another one.
     pub fn has_sent(&self) -> bool {
         self.writer.borrow().is_some()
     }
@@ -126,7 +122,7 @@ impl Http1 {
             client,
             ..
         } = self;
-        let pass_on = |status, headers| interim.pass_on(status, headers);
+        let on_interim = |status, headers| interim.pass_on(status, headers);
         let on_wait = || pass_half_close(client.as_deref(), writer_slot);
         let has_no_body = request.body().is_end_stream();
         if has_no_body {
@@ -136,7 +132,7 @@ impl Http1 {
             if flushed.is_ok() {
                 writer_slot.replace(Some(writer));
             }
-            return reader.head(request, pass_on, on_wait).await;
+            return reader.head(request, on_interim, on_wait).await;
         }
 
         let writer_slot = Rc::clone(writer_slot);
@@ -159,7 +155,7 @@ impl Http1 {
             Ok(())
         });
         // Send the body and wait for the response at the same time. Either may finish first.
-        let mut reading_head = pin!(reader.head(request, pass_on, on_wait));
+        let mut reading_head = pin!(reader.head(request, on_interim, on_wait));
         tokio::select! {
             biased;
             head = &mut reading_head => {

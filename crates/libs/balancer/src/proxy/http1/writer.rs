@@ -102,13 +102,11 @@ impl Writer {
             }
             let mut poll_frame =
                 |context: &mut Context<'_>| Pin::new(&mut *body).poll_frame(context);
-            // Get the next frame of the request's body. If one is ready, add it to the write buffer
-            // without flushing, so that several frames go out in one write. If none is ready, flush
-            // the buffer before waiting, so that the backend gets the data so far.
-            //
-            // The outer `Poll::Ready` makes this `await` return at once, with the result of a
-            // single poll.
-            let frame = match poll_fn(|context| Poll::Ready(poll_frame(context))).await {
+            // Poll the body once without waiting, so that frames that are ready go out in one
+            // write. If none is ready, flush before waiting, so that the instance gets the data so
+            // far.
+            let polled_once = poll_fn(|context| Poll::Ready(poll_frame(context))).await;
+            let frame = match polled_once {
                 Poll::Ready(frame) => frame,
                 Poll::Pending => {
                     self.flush().await?;
@@ -128,6 +126,8 @@ impl Writer {
         Ok(())
     }
 
+    /// Sends the buffered bytes to the instance.
+    ///
     /// # Errors
     /// Fails if the connection is broken.
     pub async fn flush(&mut self) -> io::Result<()> {

@@ -22,15 +22,30 @@ use tokio::sync::Notify;
 /// The connection preface, which every HTTP/2 client sends first.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
+/// The size of a frame's header.
+const FRAME_HEADER_BYTES: usize = 9;
+// The frame types that are inspected.
+const DATA: u8 = 0;
+const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
+/// The id of the setting that limits the size of headers.
+const MAX_HEADER_LIST_SIZE: u8 = 6;
+/// A frame type that HTTP/2 does not define, and that h2 therefore skips.
+const IGNORED: u8 = 0xee;
+const FRAMES_PER_TURN: usize = 256;
+/// The size of a read, which matches one TLS record and the default maximum size of a frame.
+const READ_BYTES: usize = 16 << 10;
+
+/// A stream id has 31 bits. The bit before them is reserved, and a receiver must ignore it.
+const STREAM_ID_MASK: u32 = u32::MAX >> 1;
+
 /// Wraps a socket, and limits how many HTTP/2 frames h2 can read from it before the task yields.
-/// Otherwise, h2 would read and store all frames that have arrived before any stream could consume
-/// them.
 pub struct PacedFrames<S> {
     stream: S,
     /// The bytes that have arrived from `stream`, and have not been passed to h2 yet.
     unread: BytesMut,
     /// How many bytes at the start of `unread` have been inspected and may be passed to h2.
-    checked_bytes: usize,
+    inspected_bytes: usize,
     /// How many bytes of the current frame's payload have not been inspected yet. The header of the
     /// next frame comes after them.
     payload_bytes: usize,
@@ -39,9 +54,7 @@ pub struct PacedFrames<S> {
     peer: Arc<Peer>,
 }
 
-/// Facts about the other end of an HTTP/2 connection, which all streams of the connection share:
-/// its limit on header sizes, whether it has refused all streams, and whether writes to it are
-/// blocked.
+/// Facts about the other end of an HTTP/2 connection, which all of its streams share.
 #[derive(Default)]
 pub struct Peer {
     /// The peer's `SETTINGS_MAX_HEADER_LIST_SIZE`, or 0 if it has announced no limit.
@@ -93,7 +106,7 @@ impl Peer {
     /// record, because h2 has already failed those streams.
     ///
     /// Source: RFC 9113, section 6.8.
-    fn take_go_away(&self, last_stream_id: [u8; 4]) {
+    fn record_go_away(&self, last_stream_id: [u8; 4]) {
         let last_stream_id = u32::from_be_bytes(last_stream_id) & STREAM_ID_MASK;
         if last_stream_id == 0 {
             self.has_refused_all.store(true, Relaxed);
@@ -101,7 +114,7 @@ impl Peer {
     }
 
     /// Reads the limit on header sizes from the payload of a SETTINGS frame.
-    fn take_settings(&self, payload: &[u8]) {
+    fn record_settings(&self, payload: &[u8]) {
         // Each setting has an id of two bytes, and a value of four bytes.
         let (settings, _) = payload.as_chunks::<6>();
         for setting in settings {
@@ -117,9 +130,8 @@ impl<S> PacedFrames<S> {
     /// Wraps a connection from a client. `prefix` contains the bytes that have already been read.
     pub fn of_client(stream: S, prefix: &[u8]) -> PacedFrames<S> {
         let unread = prefix.into();
-        // A client sends the HTTP/2 connection preface before its first frame. Treat the preface as
-        // the remaining payload of a frame, so that it goes to h2 unchanged and is not parsed as a
-        // frame header.
+        // Treat the client's connection preface as a payload, so that it is not parsed as a frame
+        // header.
         let payload_bytes = PREFACE.len();
         PacedFrames {
             unread,
@@ -134,7 +146,7 @@ impl<S> PacedFrames<S> {
         PacedFrames {
             stream,
             unread,
-            checked_bytes: 0,
+            inspected_bytes: 0,
             payload_bytes: 0,
             frames_in_turn: 0,
             peer,
@@ -145,20 +157,19 @@ impl<S> PacedFrames<S> {
         self.peer.clone()
     }
 
-    /// Inspects the frames in `unread`, and advances `checked_bytes` past them. It stops once
-    /// `FRAMES_PER_TURN` frames have been inspected since this task last yielded to other tasks.
-    fn check(&mut self) {
+    /// Inspects the frames in `unread`, up to `FRAMES_PER_TURN` in one turn, and advances
+    /// `inspected_bytes` past them.
+    fn inspect_frames(&mut self) {
         while self.frames_in_turn < FRAMES_PER_TURN {
-            // Skip the payload of the previous frame, to get to the next frame header. If that
-            // payload is still incomplete, this skips every byte received so far. The code below
-            // then finds no bytes left and returns, so it cannot mistake payload for a header.
+            // If the previous frame's payload is incomplete, skipping it leaves no bytes, so
+            // payload cannot be mistaken for a header.
             self.skip_payload();
-            let unchecked = self
+            let uninspected = self
                 .unread
-                .get_mut(self.checked_bytes..)
+                .get_mut(self.inspected_bytes..)
                 .unwrap_or_default();
             let Some((header, after_header)) =
-                unchecked.split_first_chunk_mut::<FRAME_HEADER_BYTES>()
+                uninspected.split_first_chunk_mut::<FRAME_HEADER_BYTES>()
             else {
                 return;
             };
@@ -166,35 +177,33 @@ impl<S> PacedFrames<S> {
             // (1) and its stream id (4). Each `return` below waits for more of the payload.
             let length = (&header[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
             match header {
-                // A DATA frame of length 0, without flags. It has no effect, and ordinary traffic
-                // can contain many of them. But h2 mistakes that for an attack, and closes the
-                // connection. So change the frame's type to one that h2 skips.
+                // An empty DATA frame without flags has no effect, but h2 mistakes many of them for
+                // an attack. So change its type to one that h2 skips.
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
-                // Look in a SETTINGS frame for the peer's limit on the size of headers. The whole
-                // payload must be buffered for that, so only frames under 256 bytes are inspected,
-                // which is ample for real settings. A longer frame goes to h2 without inspection.
+                // The whole SETTINGS payload must be buffered to be read. So only frames under 256
+                // bytes are inspected, which is ample for real settings.
                 [0, 0, _, SETTINGS, ..] => match after_header.get(..length) {
-                    Some(payload) => self.peer.take_settings(payload),
+                    Some(payload) => self.peer.record_settings(payload),
                     None => return,
                 },
                 // The payload of GOAWAY starts with the id of the last stream that was accepted.
                 [_, _, _, GOAWAY, ..] if length >= 4 => match after_header.first_chunk() {
-                    Some(last_stream_id) => self.peer.take_go_away(*last_stream_id),
+                    Some(last_stream_id) => self.peer.record_go_away(*last_stream_id),
                     None => return,
                 },
                 _ => {}
             }
             self.payload_bytes = length;
-            self.checked_bytes += FRAME_HEADER_BYTES;
+            self.inspected_bytes += FRAME_HEADER_BYTES;
             self.frames_in_turn += 1;
         }
     }
 
-    /// Advances `checked_bytes` past as much of the current frame's payload as has arrived.
+    /// Advances `inspected_bytes` past as much of the current frame's payload as has arrived.
     fn skip_payload(&mut self) {
-        let unchecked_bytes = self.unread.len() - self.checked_bytes;
-        let skipped_bytes = self.payload_bytes.min(unchecked_bytes);
-        self.checked_bytes += skipped_bytes;
+        let uninspected_bytes = self.unread.len() - self.inspected_bytes;
+        let skipped_bytes = self.payload_bytes.min(uninspected_bytes);
+        self.inspected_bytes += skipped_bytes;
         self.payload_bytes -= skipped_bytes;
     }
 }
@@ -206,8 +215,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedFrames<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        this.check();
-        while this.checked_bytes == 0 {
+        this.inspect_frames();
+        while this.inspected_bytes == 0 {
             if this.frames_in_turn == FRAMES_PER_TURN {
                 // Let other tasks run, and ask to be polled again right after them.
                 this.frames_in_turn = 0;
@@ -219,13 +228,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedFrames<S> {
             if read_bytes == 0 {
                 break;
             }
-            this.check();
+            this.inspect_frames();
         }
-        let length = this.checked_bytes.min(buffer.remaining());
+        let length = this.inspected_bytes.min(buffer.remaining());
         let (passed_on, _) = this.unread.split_at(length);
         buffer.put_slice(passed_on);
         this.unread.advance(length);
-        this.checked_bytes -= length;
+        this.inspected_bytes -= length;
         Poll::Ready(Ok(()))
     }
 }
@@ -261,24 +270,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PacedFrames<S> {
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
-
-/// The size of a frame's header.
-const FRAME_HEADER_BYTES: usize = 9;
-// The frame types that are inspected.
-const DATA: u8 = 0;
-const SETTINGS: u8 = 4;
-const GOAWAY: u8 = 7;
-/// The id of the setting that limits the size of headers.
-const MAX_HEADER_LIST_SIZE: u8 = 6;
-/// A frame type that HTTP/2 does not define, and that h2 therefore skips. Incoming empty DATA
-/// frames are changed to this type, because h2 closes a connection that has too many of them.
-const IGNORED: u8 = 0xee;
-const FRAMES_PER_TURN: usize = 256;
-/// The size of a read, which matches one TLS record and the default maximum size of a frame.
-const READ_BYTES: usize = 16 << 10;
-
-/// A stream id has 31 bits. The bit before them is reserved, and a receiver must ignore it.
-const STREAM_ID_MASK: u32 = u32::MAX >> 1;
 
 #[cfg(test)]
 mod tests {

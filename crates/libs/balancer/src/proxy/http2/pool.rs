@@ -37,6 +37,10 @@ use crate::proxy::task::spawn_boxed;
 use crate::proxy::tls::instance_probe;
 use crate::proxy::upload::{RequestBody, head_of};
 
+/// An upload counts as stalled once the instance's flow control has blocked it for this long.
+/// Shorter waits are normal in any large upload.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
 #[derive(Default)]
 pub struct Pool {
     open: RefCell<Vec<Rc<Connection>>>,
@@ -53,15 +57,13 @@ struct Connection {
     sender: RefCell<SendRequest<Bytes>>,
     limits: Limits,
     peer: Arc<Peer>,
-    /// A handle for observing this connection's socket. The pool calls its `is_retired` to learn
-    /// whether the connection should get no new requests, for example because a TLS certificate
-    /// that it was opened with is about to expire.
+    /// Monitors the socket, and says when the connection should get no new requests, for example
+    /// because its TLS certificate is about to expire.
     probe: Probe,
     /// The task that reads and writes the connection's frames.
     task: JoinHandle<()>,
-    /// Keeps new requests off this connection while the instance has stopped reading the body of a
-    /// request on it. Each such request holds a clone, so a reference count above 1 means that
-    /// there is one.
+    /// Each stalled upload holds a clone of this marker, which keeps new requests off the
+    /// connection.
     stall_marker: Rc<()>,
 }
 
@@ -69,8 +71,7 @@ struct Connection {
 #[derive(Clone)]
 pub struct Http2(Rc<Slot>);
 
-/// Stands for one request's stream on an HTTP/2 connection. Each `Slot` holds one reference to the
-/// connection, so the pool can tell from the reference count how many streams are in use.
+/// One stream's reference to its connection. The pool counts these references as streams in use.
 struct Slot(Rc<Connection>);
 
 /// The body of an instance's response.
@@ -126,10 +127,9 @@ impl Pool {
             let Some(result) = opened else {
                 return Err(closed());
             };
-            // Fail if connecting has failed, or if the new connection has closed again already. The
-            // pool drops closed connections, so the `Weak` in a successful `result` may be
-            // impossible to upgrade.
-            let is_open = result?
+            let new_connection = result?;
+            // The new connection may have closed again already, and been dropped from the pool.
+            let is_open = new_connection
                 .upgrade()
                 .is_some_and(|connection| connection.is_open());
             if !is_open {
@@ -150,8 +150,7 @@ impl Pool {
             if !connection.is_usable() {
                 return false;
             }
-            let has_streams = Rc::strong_count(connection) > 1;
-            let should_keep = is_first || has_streams;
+            let should_keep = is_first || connection.reserved_streams() > 0;
             is_first = false;
             should_keep
         });
@@ -242,10 +241,16 @@ impl Connection {
             .borrow()
             .current_max_send_streams()
             .min(configured_max);
+        self.reserved_streams() < streams_max && !self.has_stalled_upload()
+    }
+
+    fn reserved_streams(self: &Rc<Self>) -> usize {
         // Each stream holds one reference to the connection, and the pool holds one more.
-        let streams = Rc::strong_count(self) - 1;
-        let has_stalled_upload = Rc::strong_count(&self.stall_marker) > 1;
-        streams < streams_max && !has_stalled_upload
+        Rc::strong_count(self) - 1
+    }
+
+    fn has_stalled_upload(&self) -> bool {
+        Rc::strong_count(&self.stall_marker) > 1
     }
 
     /// Returns true if new requests may use this connection.
@@ -388,10 +393,8 @@ fn send_error(error: h2::Error, peer: &Peer) -> SendError {
         if !is_remote_go_away {
             return SendError::Broken(error.into());
         }
-        // The backend has sent GOAWAY. If it did so before accepting any stream on this connection,
-        // report `Refused` and not `GoneAway`. After `GoneAway`, the proxy retries on the same
-        // backend without counting the tries, so it would keep retrying on a backend that accepts
-        // nothing.
+        // `GoneAway` is retried on the same instance without a limit. So report `Refused` if the
+        // instance has accepted no stream at all, or those retries would not end.
         if peer.has_refused_all() {
             return SendError::Refused(error.into());
         }
@@ -411,8 +414,3 @@ fn send_error(error: h2::Error, peer: &Peer) -> SendError {
         SendError::Client("the client sent an incomplete or invalid body".into())
     }
 }
-
-/// If a backend's flow control blocks the upload of a request body for this long, the HTTP/2
-/// connection gets no new requests until the upload resumes. In many servers, one unread upload
-/// blocks the whole connection. Shorter waits are normal in any large upload.
-const PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -86,14 +86,12 @@ impl Attempt<'_> {
             };
             if is_reused && !wants_http2 {
                 if is_idempotent {
-                    // Yield before writing the request, so that the other tasks of this thread can
-                    // finish their reads first. The tasks then all write one after another, which
-                    // is faster than alternating between reads and writes.
+                    // Let this thread's other tasks finish their reads first. Writing one after
+                    // another is faster than alternating between reads and writes.
                     rounds::before_write().await;
                 } else {
-                    // The connection comes from the pool, and the backend may have just closed it.
-                    // The request is not idempotent, so it could not be retried after it was sent.
-                    // Yield before sending it, so that the runtime can notice a closed connection.
+                    // Let the runtime notice if the instance has just closed the idle connection,
+                    // because this request could not be retried after it was sent.
                     yield_now().await;
                 }
             }
@@ -120,11 +118,10 @@ impl Attempt<'_> {
             let may_resend_if_broken = is_reused && is_idempotent && self.settings.retries > 0;
             idle_connection = match error {
                 error if !body.can_restart() => return Err(error.into()),
-                // The backend sent GOAWAY without processing this request, so send the request
-                // again. These retries have no limit, because a limit would fail a burst of
-                // requests to a backend that takes only a few on each connection. The burst still
-                // gets through, because `GoneAway` is reported only if the backend has accepted
-                // some request on the connection.
+                // The instance sent GOAWAY without processing this request. A limit on these
+                // retries would fail a burst of requests to an instance that takes only a few on
+                // each connection. They make progress, because `GoneAway` means that the instance
+                // has accepted some request.
                 SendError::GoneAway(_) => take_idle(),
                 SendError::NotSent if is_reused => take_idle(),
                 // The other idle connections are probably closed too, so open a new one.
@@ -145,9 +142,9 @@ impl AttemptError {
     /// Describes a timeout, and blames it on the client if the instance was waiting for the body.
     pub fn timeout(body: &RequestBody, wants_http2: bool, time: Duration) -> AttemptError {
         let is_client_slow = body.waits_for_client() && !body.is_complete();
-        // A client that is slow to send its body gets 408. The exception is a request that is
-        // forwarded over HTTP/2, which gets 504 because it may be gRPC. A gRPC client often keeps
-        // its request body open on purpose, and does not recognize 408 as a timeout.
+        // A request over HTTP/2 gets 504 even if its client is slow, because it may be gRPC. A gRPC
+        // client often keeps its request body open on purpose, and does not recognize 408 as a
+        // timeout.
         let status = if is_client_slow && !wants_http2 {
             StatusCode::REQUEST_TIMEOUT
         } else {
@@ -203,8 +200,7 @@ impl From<SendError> for AttemptError {
             }
             SendError::Broken(source) => (Cause::Broken, blamed, source),
             SendError::Cancelled(source) => (Cause::Cancelled, not_blamed, source),
-            // The backend has reset only this request's stream. The request itself may be at fault,
-            // so do not count the failure against the backend.
+            // The instance has reset only this stream, and the request itself may be at fault.
             SendError::Reset(source) => (Cause::Broken, not_blamed, source),
             SendError::Invalid(source) => (Cause::Invalid, blamed, source),
             SendError::Client(source) => {
@@ -241,8 +237,7 @@ impl Cause {
     /// purpose.
     pub fn failure(self) -> Option<Failure> {
         match self {
-            // In these three cases, the backend never accepted the request. They are all reported
-            // as `Unreachable`, even if the fault was not the backend's.
+            // The instance never accepted the request, although that may not be its own fault.
             Cause::Unreachable | Cause::Unusable | Cause::Refused => Some(Failure::Unreachable),
             Cause::Broken | Cause::Invalid => Some(Failure::Broken),
             Cause::Final(StatusCode::GATEWAY_TIMEOUT) => Some(Failure::Timeout),

@@ -29,6 +29,10 @@ use crate::proxy::upload::{Deadline, RequestBody};
 use crate::selection::{self, Selection};
 use crate::target::{RequestResult, Target};
 
+/// The bounds of the delay between retries, which are Envoy's defaults.
+const BACK_OFF_MS_FIRST: u64 = 25;
+const BACK_OFF_MS_MAX: u64 = 250;
+
 /// One request with all its attempts.
 pub struct Delivery<'a> {
     pub settings: &'a LoadBalancer,
@@ -71,41 +75,31 @@ impl Delivery<'_> {
         // The result of the previous attempt. The client gets it if no instance is left for a
         // retry.
         let mut last_result: Option<Box<AttemptResult>> = None;
-        // At this point, `request.version()` is the HTTP version that the proxy will speak to the
-        // backend. The client may have used a different one.
+        // This is the HTTP version towards the instance, which may differ from the client's.
         let is_http1 = request.version() != Version::HTTP_2;
         let result = loop {
             let selection = service.selection().await;
             let is_retry = last_result.is_some();
-            // NTLM and Negotiate authenticate a whole connection. If this client has logged in on a
-            // connection to a backend, send the request over that same connection. A retry gives up
-            // the login and selects an instance as usual, because it should go to an instance that
-            // has not been tried yet.
+            // NTLM and Negotiate authenticate a whole connection, so use the one on which this
+            // client has logged in. A retry gives the login up, in order to reach an untried
+            // instance.
             let (target, login_connection) = match self.logins.take(service, &selection) {
                 Some((target, connection)) if is_http1 && !is_retry => {
                     (Some(target), Some(Connection::Http1(connection)))
                 }
                 unusable => {
-                    // `unusable` may hold a connection on which this client has logged in with NTLM
-                    // or Negotiate. That connection is used only for the first attempt of an HTTP/1
-                    // request. This attempt is then a retry or uses HTTP/2, so close the
-                    // connection.
+                    // Close a logged-in connection that a retry or an HTTP/2 request cannot use.
                     drop(unusable);
                     let target = self.select(&selection, &attempts.tried, last_result.as_deref());
                     (target, None)
                 }
             };
             let Some(target) = target else {
-                match last_result {
-                    Some(result) => break *result,
-                    None => {
-                        return Err(Refusal::no_instance(
-                            self.settings,
-                            &service.name,
-                            &selection,
-                        ));
-                    }
+                if let Some(result) = last_result {
+                    break *result;
                 }
+                let refusal = Refusal::no_instance(self.settings, &service.name, &selection);
+                return Err(refusal);
             };
 
             if is_retry {
@@ -240,11 +234,10 @@ impl Delivery<'_> {
         };
         record_outcome(&self.route.service.name, target, sent_at, is_http2, &sent);
 
-        let answer = sent?;
-        // If the backend has answered with a status other than 2xx, the client may still be
-        // uploading the request's body. Keep a handle to that body until the response ends, so that
-        // the proxy can abort the upload if it is still unfinished by then.
-        let rejected_upload = if answer.status().is_success() {
+        let response = sent?;
+        // Keep the body of a rejected request, so that its upload can be aborted if it is still
+        // unfinished when the response ends.
+        let rejected_upload = if response.status().is_success() {
             None
         } else {
             Some(body)
@@ -255,7 +248,7 @@ impl Delivery<'_> {
             refused: rejected_upload,
             open: open_request,
         };
-        Ok((answer, lease))
+        Ok((response, lease))
     }
 
     /// Decides who may reuse the connection to the instance after the response.
@@ -317,9 +310,9 @@ fn is_stream_refused(result: &AttemptResult) -> bool {
 /// Source: Envoy 1.39 documentation, "Router", the header `x-envoy-retry-on`.
 fn asks_for_retry(policy: &RetryPolicy, result: &AttemptResult) -> bool {
     match result {
-        Ok((answer, lease)) => {
-            let status = answer.status().as_u16();
-            let sent_code = answer
+        Ok((response, lease)) => {
+            let status = response.status().as_u16();
+            let sent_code = response
                 .headers()
                 .get(GRPC_STATUS)
                 .and_then(|code| code.to_str().ok());
@@ -367,19 +360,14 @@ fn record_outcome(
 ) {
     let status;
     let (result, reason) = match sent {
-        Ok(answer) => {
-            status = answer.status();
-            let grpc_code = if is_http2 {
-                answer.headers().get(GRPC_STATUS)
+        Ok(response) => {
+            status = response.status();
+            if (502..=504).contains(&status.as_u16()) {
+                (RequestResult::Failed, status.as_str())
+            } else if is_http2 && is_grpc_unavailable(response) {
+                (RequestResult::Failed, "UNAVAILABLE")
             } else {
-                None
-            };
-            match status.as_u16() {
-                502..=504 => (RequestResult::Failed, status.as_str()),
-                _ if grpc_code.is_some_and(|code| code == GRPC_UNAVAILABLE) => {
-                    (RequestResult::Failed, "UNAVAILABLE")
-                }
-                _ => (RequestResult::Good, ""),
+                (RequestResult::Good, "")
             }
         }
         Err(AttemptError {
@@ -414,19 +402,21 @@ fn record_outcome(
     }
 }
 
+fn is_grpc_unavailable(response: &Response<InstanceBody>) -> bool {
+    response
+        .headers()
+        .get(GRPC_STATUS)
+        .is_some_and(|code| code == GRPC_UNAVAILABLE)
+}
+
 /// Returns true if a response reports success, both in its HTTP status and in any gRPC status.
 ///
-/// The balancer learns from such responses which HTTP versions a backend supports, so that it does
-/// not blame the backend for failures in another version. An error response proves nothing, because
-/// a sidecar proxy may have produced it without reaching the backend.
-fn is_success(answer: &Response<InstanceBody>) -> bool {
-    answer.status().as_u16() < 400
-        && answer
+/// Only such a response proves that an instance supports an HTTP version. An error response may
+/// come from a sidecar proxy that did not reach the instance.
+fn is_success(response: &Response<InstanceBody>) -> bool {
+    response.status().as_u16() < 400
+        && response
             .headers()
             .get(GRPC_STATUS)
             .is_none_or(|code| code == "0")
 }
-
-/// The bounds of the delay between retries, which are Envoy's defaults.
-const BACK_OFF_MS_FIRST: u64 = 25;
-const BACK_OFF_MS_MAX: u64 = 250;

@@ -29,12 +29,10 @@ pub struct Backend {
     pub(in crate::proxy) rules: Arc<Rules>,
     pub(in crate::proxy) service: Arc<Service>,
     membership: Membership,
-    /// A handle for updating this backend's list of service instances.
+    /// A handle for updating this backend's list of instances.
     ///
-    /// Do not use it for a backend that shares its connection pool with other backends, as one from
-    /// `Backend::member` does. Call `Backend::replace` instead, which also tells the shared pool
-    /// which addresses are in use. Otherwise, the pool would close idle connections that are still
-    /// useful.
+    /// For a backend from `Backend::member`, call `Backend::replace` instead. That also tells the
+    /// shared pool which addresses are in use, so that it keeps its idle connections to them.
     pub instances: Instances,
     pub is_http2: bool,
     /// True to send the instance's own host name as `Host`, if it has one.
@@ -58,15 +56,13 @@ pub struct Backend {
 /// `server_name` and `lifetimes`.
 pub struct Family {
     rules: Arc<Rules>,
-    /// A `Family` is a group of backends that share one pool of connections. This map counts how
-    /// many of their instances have each address. Idle connections to an address are kept only
-    /// while some instance has that address.
+    /// Counts how many of the family's instances have each address. Idle connections to an address
+    /// are kept only while some instance has that address.
     addresses: Mutex<HashMap<String, u32>>,
 }
 
-/// Ties a backend to its `Family`, the group of backends with which it shares connections. Dropping
-/// this removes the backend's instances from the group's list of addresses, so that idle
-/// connections to them can be closed.
+/// A guard that removes a backend's addresses from its `Family` when the backend is dropped, so
+/// that idle connections to them can be closed.
 struct Membership {
     family: Arc<Family>,
     service: Arc<Service>,
@@ -78,17 +74,14 @@ impl Backend {
     /// # Errors
     /// Fails if the settings specify no service, or an invalid `instance_server_name`.
     pub fn new(settings: LoadBalancer, tls: Option<Arc<ClientConfig>>) -> io::Result<Backend> {
-        // To prefer nearby instances, the balancer needs its own node, zone and region, which it
-        // takes in the form of an `Instance`. This constructor is not given that location, so pass
-        // an empty one.
+        // The node, zone and region of this machine are not known here.
         let unknown_place = Instance::default();
         let (family, mut needed_services) = Family::new(settings, tls, unknown_place)?;
         let Rules {
             services, settings, ..
         } = &*family.rules;
-        // The channel `needed_services` yields one handle for each service, through which the
-        // service's instances are supplied later. If `settings` names a service, the call of
-        // `Family::new` above has already sent its handle, so there is no need to wait.
+        // If the settings name a service, `Family::new` has already sent the handle for its
+        // instances, so there is no need to wait.
         let instances = needed_services.try_recv().ok();
         let service = services.get(&settings.service);
         let (Some(instances), Some(service)) = (instances, service) else {
@@ -160,9 +153,8 @@ impl Backend {
     pub fn rank(&self) -> u8 {
         let selection = self.service.selection.borrow();
         let now = now();
-        // `is_away` is true if the service has no healthy instances, and the balancer is still
-        // using the last known ones in case their agents are only restarting. Those do not count as
-        // working.
+        // A service that `is_away` has no healthy instances. It only keeps the last known ones in
+        // case their agents are restarting, and those do not count as working.
         let has_working_instance =
             !selection.is_away() && selection.targets().any(|target| !target.is_ejected(now));
         if has_working_instance || !selection.is_known {
@@ -180,15 +172,13 @@ impl Backend {
 }
 
 impl Family {
-    /// Creates an empty group of backends that share `settings` and their connections. Add backends
-    /// with `Backend::member`.
+    /// Creates an empty family, to which `Backend::member` adds backends. `own_place` gives the
+    /// node, the zone and the region of this machine.
     ///
     /// If `settings.service` is `*`, a request outside the service mesh ignores its backend's
-    /// instances, and goes to the service that the request's host name selects. For each service
-    /// that is selected in this way, the returned channel yields an `Instances` handle. The caller
-    /// must supply the service's instances through that handle, as with [`Rules::new`].
-    ///
-    /// `own_place` gives the node, the zone and the region of this machine.
+    /// instances, and goes to the service that its host name selects. The returned channel yields
+    /// an `Instances` handle for each such service, through which the caller must supply its
+    /// instances, as with [`Rules::new`].
     ///
     /// # Errors
     /// Fails if `instance_server_name` is not a valid server name.
@@ -209,20 +199,17 @@ impl Family {
         Ok((family, needed_services))
     }
 
-    /// Call this after a configuration reload, with `earlier`, the group of backends that `self`
-    /// replaces. It copies the service instances that `earlier` has looked up in the catalog, so
-    /// that requests can be served until the catalog has been read again. A service is skipped if
-    /// its tags, filter or datacenter have changed in the settings.
+    /// After a reload, copies the instances that the `earlier` family has looked up in the catalog,
+    /// so that requests can be served until the catalog has been read again. A service is skipped
+    /// if its tags, filter or datacenter have changed.
     ///
-    /// Instances that were supplied through `Backend::replace` are not copied, so the caller must
-    /// supply those again.
+    /// Instances from `Backend::replace` are not copied, so the caller must supply those again.
     pub fn inherit(&self, earlier: &Family) {
         self.rules.inherit(&earlier.rules);
     }
 
-    /// If the balancer is configured with `service = "*"`, it sends each request to the service
-    /// that the request's host name selects. This function reports the status of the services that
-    /// requests have selected so far.
+    /// Reports the status of the services that requests have selected by their host names, which
+    /// they do if `service` is `*`.
     pub fn named_services(&self, listen: SocketAddr) -> Vec<BalancedService> {
         self.rules.services.status(listen)
     }

@@ -80,9 +80,8 @@ pub trait Session {
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 
     /// Returns a `Director`, if this session needs more control over HTTP requests than `route`
-    /// offers, such as waiting for an authentication service. The proxy then lets the `Director`
-    /// route each request, and does not call `route`. This method is called once for each HTTP
-    /// connection.
+    /// offers, such as waiting for an authentication service. This method is called once for each
+    /// HTTP connection.
     fn director(self: Rc<Self>) -> Option<Rc<dyn Director>> {
         None
     }
@@ -204,9 +203,7 @@ impl Acceptor for RouterAdapter {
     }
 }
 
-/// Converts an implementation of the deprecated `Session` trait into the handler that the proxy
-/// uses to route a connection. The result is an HTTP handler or a TCP handler, depending on
-/// `session.is_http()`.
+/// Wraps a deprecated `Session` in the adapter that makes it an HTTP handler or a TCP handler.
 pub(super) fn handler_of(session: Rc<dyn Session>) -> ConnectionHandler {
     if !session.is_http() {
         return ConnectionHandler::Tcp(Rc::new(SessionAdapter(session)));
@@ -246,8 +243,7 @@ impl Handler for SessionAdapter {
 
 impl TcpHandler for SessionAdapter {
     fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward> {
-        // A plain TCP connection has no HTTP request to pass to `route`. The backend that `route`
-        // returns gets the whole connection.
+        // A plain TCP connection has no HTTP request to pass to `route`.
         let choice = self.0.clone().route(None, client).ok()?;
         Some(choice.into_forward())
     }

@@ -1,13 +1,12 @@
 //! Takes every HTTP request from its arrival until it is ready to be sent to an instance.
 //!
 //! `prepare` cleans the request's head (its request line and headers), asks the connection's
-//! handler where the request goes, and converts the head to the form that the instances there
-//! expect.
+//! handler where the request goes, and converts the head to the form that the instances expect.
 //!
-//! The `ProxyMode` decides two things. `Reverse` and `MeshIngress` face outside clients, so they
-//! report the client in forwarding headers, while `Mesh` does not. `Mesh` and `MeshIngress` send
-//! into a service mesh, so they leave `Via` and `Max-Forwards` alone. Only `Reverse` counts as a
-//! hop.
+//! The `ProxyMode` decides which headers are updated:
+//! - `Reverse`: the forwarding headers, such as `X-Forwarded-For`, and `Via` and `Max-Forwards`.
+//! - `MeshIngress`: the forwarding headers, but not `Via` or `Max-Forwards`.
+//! - `Mesh`: none of these.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -48,9 +47,6 @@ pub(super) struct NextHop {
 
 /// Decides what to do with an HTTP request, and prepares the request for forwarding.
 ///
-/// This first updates the hop-by-hop and forwarding headers. It then asks the routing code of the
-/// client's connection (its handler) whether to forward the request or to respond directly.
-///
 /// `listener` holds the listener's current settings and connection pools. If the handler chooses a
 /// backend, the result holds that backend's settings and pools instead.
 pub(in crate::proxy) async fn prepare(
@@ -71,9 +67,7 @@ pub(in crate::proxy) async fn prepare(
     }
 
     let arrived_as_grpc = is_grpc_call(head);
-    // Validate the request's headers, and remove the hop-by-hop ones. Except in `Mesh` mode, also
-    // add headers such as `X-Forwarded-For`. `upgrade` holds `Some` if the client asks to switch
-    // protocols, for example to WebSocket.
+    // `upgrade` holds `Some` if the client asks to switch protocols, for example to WebSocket.
     let upgrade = match mode {
         ProxyMode::Mesh => prepare_head(head, None),
         ProxyMode::Reverse | ProxyMode::MeshIngress => {
@@ -98,9 +92,9 @@ pub(in crate::proxy) async fn prepare(
         Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, context)?,
         Destination::Service(service) => NextHop::of_service(listener, service),
     };
-    // A gRPC call must be forwarded over HTTP/2, and is recognized by its `Content-Type`. The
-    // routing code may have rewritten that header. In a service mesh, such a rewrite must not
-    // change the protocol that the client chose, so the mesh modes use the header as it arrived.
+    // A gRPC call needs HTTP/2, and is recognized by its `Content-Type`, which the handler may have
+    // rewritten. In a service mesh, such a rewrite must not change the protocol that the client
+    // chose.
     let is_grpc = match mode {
         ProxyMode::Reverse => is_grpc_call(head),
         ProxyMode::Mesh | ProxyMode::MeshIngress => arrived_as_grpc,
@@ -110,16 +104,12 @@ pub(in crate::proxy) async fn prepare(
     let uses_http2 = wants_http2 && !switches_protocols;
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
-    // An `Exchange` is an observer that is told how a request progresses, and a request can have
-    // only one. The routing code can register it early through `watch`, or return it in
-    // `forward.exchange`. If it does both, the early one wins, because a second call of `watch` has
-    // no effect.
+    // A request has only one observer. If the handler has already registered one through `watch`,
+    // this second call has no effect.
     if let Some(exchange) = forward.exchange {
         context.dispatch().watch(exchange);
     }
     route.exchange = context.exchange.get().cloned();
-    // Copy the options that the routing code chose for this request. `key` is hashed to select an
-    // instance if the backend balances by hash, and `pin` names a preferred instance.
     route.key = forward.key;
     route.pin = forward.pin;
     route.retries = forward.retries;
@@ -148,9 +138,8 @@ fn ask_handler<'a>(
     }
 }
 
-/// Reports a request that the proxy answers by itself, so that the connection's `Handler` learns of
-/// it without being asked to route it. The `Handler` may return callbacks, which are then told
-/// about the response.
+/// Tells the connection's handler about a request that the proxy answers without routing it. The
+/// handler may return an observer, which is then told about the response.
 fn report_undecided(head: &mut Parts, context: RequestContext<'_>) {
     if let Some(handler) = &context.client.handler
         && let Some(exchange) = handler.clone().observe(head)
@@ -173,12 +162,9 @@ impl NextHop {
         }
     }
 
-    /// Finds the service that should get a request for `backend`, and the connection pools through
-    /// which to reach that service's instances.
-    ///
-    /// Normally, that is the backend's own service. But if the backend is configured with `service
-    /// = "*"`, the request's host name selects the service. Proxies in a service mesh do not
-    /// support that setting.
+    /// Finds the service and the connection pools for a request to `backend`. If the backend's
+    /// `service` setting is `*`, the request's host name selects the service, except in a service
+    /// mesh.
     pub(super) fn of_backend(
         backend: &Backend,
         head: &mut Parts,
@@ -194,8 +180,6 @@ impl NextHop {
         };
         let private_upstreams = &context.client.private_upstreams;
         Ok(NextHop {
-            // Look up the pools of connections to this backend's instances. `context.routed` holds
-            // such pools for all backends that this thread has sent requests to.
             pools: context.routed.of_backend(backend, private_upstreams),
             service,
             host: InstanceHost::of(backend),
@@ -203,12 +187,9 @@ impl NextHop {
         })
     }
 
-    /// Rewrites the head of a request for the service instance that will receive it, for example by
-    /// setting the HTTP version.
-    ///
-    /// Also returns what is needed to send the request: the connection pools, and a `Route`, which
-    /// holds the destination service and the options for delivery. Options that the handler
-    /// chooses, such as the retry policy, are left for the caller to set.
+    /// Rewrites the head of a request for its instance, and returns the connection pools and the
+    /// `Route` for sending it. The caller sets the options that the handler has chosen, such as the
+    /// retry policy.
     pub(super) fn prepare(
         self,
         head: &mut Parts,
