@@ -23,11 +23,9 @@ use crate::message::Hello;
 /// cluster on its own.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// If the servers of a newly started cluster find an existing cluster, they may discard the new
-/// cluster and join the existing one. They may do so only in the first ten minutes.
-///
-/// The value is eleven minutes because a cluster's age is measured from the start date of its CA
-/// certificate, which is set to one minute before the cluster was created.
+/// A new cluster may be abandoned in favour of an existing one only in its first ten minutes. The
+/// value is eleven, because its age is measured from the start date of its CA certificate, which is
+/// set back by one minute.
 const YOUNG_MAX: Duration = Duration::from_secs(11 * 60);
 
 /// True for a cluster that was started only a few minutes ago. A cluster creates its first CA
@@ -117,10 +115,9 @@ impl ClusterDiscovery<'_> {
     /// Returns the most important reason why this server must not start a new cluster, if there is
     /// one.
     ///
-    /// Servers describe themselves to each other in `Hello` messages, which show whether a cluster
-    /// with a leader already exists. `recent_hellos` yields the messages that have arrived
-    /// recently. `has_met` takes the name of a server, and returns true if any `Hello` has ever
-    /// arrived from that server.
+    /// `recent_hellos` yields the `Hello` messages in which other servers have recently said
+    /// whether they have a leader. `has_met` returns true if a `Hello` has ever arrived from the
+    /// named server.
     pub fn obstacle<'a>(
         &self,
         recent_hellos: impl Iterator<Item = &'a Hello> + Clone,
@@ -136,10 +133,8 @@ impl ClusterDiscovery<'_> {
                 .find(|hello| hello.server.name.folded() == name)
         };
 
-        // If another server already has data, this server must not start a new cluster. The
-        // returned `Obstacle` names one such server, to explain what this server is waiting for. If
-        // this server is trying to join a particular cluster (`wanted`), a server of that cluster
-        // is the most relevant one to name.
+        // Of the servers that have data, prefer to name one of the cluster that this server wants
+        // to join.
         let wanted = self.wanted_id();
         let most_important = self
             .others()
@@ -168,12 +163,9 @@ impl ClusterDiscovery<'_> {
         if !is_live_server || other.cluster.cluster().is_some() {
             return false;
         }
-        // If `other` has no `cluster` gossip tag, only its `Hello` message can show whether it has
-        // data. So this server must not start a cluster until that message arrives, however long
-        // that takes.
-        //
-        // Otherwise, the tag says that `other` has no data. The message would only confirm that, so
-        // wait for it only during the first `JOIN_TIME_MAX` after this server started.
+        // Without a `cluster` gossip tag, only a `Hello` can show whether `other` has data, so wait
+        // without a limit. If the tag says that it has no data, a `Hello` would only confirm that,
+        // so wait only briefly.
         other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
     }
 
@@ -204,23 +196,23 @@ impl ClusterDiscovery<'_> {
             }
         };
 
-        // `wanted` is the cluster that this server prefers to join. If the server announces that
-        // preference, the leaders of all other clusters refuse to add it. Announce it in these
-        // cases:
-        //
-        // - The gossip pool has an agent of a different cluster, so the wrong leader could add this
-        //   server.
-        // - The gossip pool has a server of `wanted` that stores its data on disk. Some server may
-        //   just have started another cluster that the pool does not show yet, and could add this
-        //   one.
-        let must_announce = present_others(self.pool, self.own).any(|other| {
+        self.must_announce(wanted).then_some(wanted)
+    }
+
+    /// True if this server must announce that it wants to join the cluster `wanted`, so that the
+    /// leaders of other clusters refuse to add it.
+    ///
+    /// That is needed if the gossip pool shows another cluster. It is also needed if the pool has a
+    /// server of `wanted` with data on disk, because some server may just have started another
+    /// cluster that the pool does not show yet.
+    fn must_announce(&self, wanted: Uuid) -> bool {
+        present_others(self.pool, self.own).any(|other| {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
             };
             let is_persistent_server = other.is_server && !cluster.is_temporary;
             cluster.id != wanted || is_persistent_server
-        });
-        must_announce.then_some(wanted)
+        })
     }
 }
 
@@ -256,10 +248,9 @@ fn obstacle_of(
         // This server has never received a `Hello` message from `server`, so it cannot tell whether
         // `server` has a leader.
         None if !has_met(&name) => Obstacle::Unknown(name),
-        // Gossip shows that `server` is alive, and a server without a leader repeats its `Hello`
-        // message regularly. Here, `server` has either said that it has a leader, or has stopped
-        // repeating the message. In both cases, assume that a working cluster exists, so this
-        // server must not start a new one.
+        // The live `server` has said that it has a leader, or has stopped repeating its `Hello`,
+        // which a server without a leader sends regularly. Either way, assume that a working
+        // cluster exists.
         _ => Obstacle::HasLeader(name),
     }
 }
@@ -275,36 +266,13 @@ pub(crate) struct NewCluster<'a> {
 }
 
 impl NewCluster<'_> {
-    /// A server may start a new cluster by mistake, before gossip has shown it the existing one.
-    /// This method decides whether the server should discard its new, empty cluster and join
-    /// another. If so, it returns a live server of the cluster to join, and that cluster's id.
-    ///
-    /// Other clusters that are also new and empty are ignored, because their servers might discard
-    /// them too. Of the remaining clusters, the one with the most agents is chosen.
+    /// Decides whether this server should abandon its new, empty cluster, which it may have started
+    /// before gossip showed the existing one. If so, returns a live server of the cluster to join,
+    /// and that cluster's id. Of several candidates, the one with the most agents is chosen.
     pub fn successor(&self) -> Option<(NodeName, ClusterId)> {
-        let mut servers_by_cluster = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
-        for server in present_others(self.pool, self.own).filter(|other| other.is_server) {
-            if let Some(cluster) = server.cluster.cluster()
-                && !cluster.is_temporary
-            {
-                servers_by_cluster
-                    .entry(cluster.id)
-                    .or_default()
-                    .push((server, cluster));
-            }
-        }
-        // Do not join a cluster that is only minutes old and has no user data (`ClusterTag::New`).
-        // It may have been started by mistake, in which case its servers will discard it when they
-        // find the existing cluster. Keep only the clusters in which some server announces
-        // `ClusterTag::Of`, which means that the cluster will never be discarded.
-        servers_by_cluster.retain(|_, servers| {
-            servers
-                .iter()
-                .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
-        });
-        // `servers_by_cluster` lists the clusters that some server has declared permanent. If our
-        // own cluster is among them, one of its servers may hold user data that we have not seen
-        // yet. So stay in our cluster, instead of discarding it to join another.
+        let servers_by_cluster = self.permanent_clusters();
+        // If a server has declared our own cluster permanent, it may hold user data that we have
+        // not seen yet, so the cluster must not be abandoned.
         if servers_by_cluster.contains_key(&self.id) {
             return None;
         }
@@ -316,6 +284,29 @@ impl NewCluster<'_> {
             .into_iter()
             .find(|(server, _)| server.status == PoolStatus::Alive)?;
         Some((server.name.clone(), cluster))
+    }
+
+    /// Returns the other servers of each cluster on disk that will not be abandoned, by cluster id.
+    fn permanent_clusters(&self) -> SortedMap<Uuid, Vec<(&PoolMember, ClusterId)>> {
+        let mut servers_by_cluster = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
+        for server in present_others(self.pool, self.own).filter(|other| other.is_server) {
+            if let Some(cluster) = server.cluster.cluster()
+                && !cluster.is_temporary
+            {
+                servers_by_cluster
+                    .entry(cluster.id)
+                    .or_default()
+                    .push((server, cluster));
+            }
+        }
+        // A cluster is permanent once one of its servers announces `ClusterTag::Of`. One that is
+        // still `ClusterTag::New` may be abandoned too.
+        servers_by_cluster.retain(|_, servers| {
+            servers
+                .iter()
+                .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
+        });
+        servers_by_cluster
     }
 
     /// Counts the other agents that belong to `cluster` and have not left the pool.

@@ -20,10 +20,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// the same instant.
 const JUMP_MS_MIN: u64 = 2000;
 
-/// This server concludes that its wall clock is ahead of the leader's if the timestamps of new log
-/// entries lag behind it by the same amount for this long. A single late entry proves nothing,
-/// because it may have been delayed. But delays vary, whereas a difference between two clocks stays
-/// constant.
+/// The timestamps of new log entries must lag by the same amount for this long before this server's
+/// wall clock counts as ahead of the leader's. A single late entry may just have been delayed.
 const STEADY_MS_MIN: u64 = 10_000;
 
 /// The replica's clock.
@@ -142,9 +140,8 @@ impl Clock {
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,
-    /// The timestamp and lag of the first log entry whose timestamp, set by the leader, was well
-    /// behind this server's wall clock. One late entry may just have been delayed. If later entries
-    /// lag by about the same amount, one of the two clocks is wrong.
+    /// The first of the recent log entries whose timestamps lag behind this server's wall clock by
+    /// about the same amount.
     first_late: Option<LateEntry>,
     /// True once the operator has been warned that this server's wall clock differs from the
     /// leader's. This prevents a new warning for every log entry, and is reset when the clocks
@@ -187,9 +184,7 @@ impl ClockSkew {
     }
 
     /// Records a log entry whose timestamp lags behind this server's wall clock. Returns true if
-    /// entries have lagged by about the same amount for at least `STEADY_MS_MIN`. A delay in
-    /// replication would vary, so a constant lag means that this server's clock is ahead of the
-    /// leader's.
+    /// entries have lagged by about the same amount for at least `STEADY_MS_MIN`.
     fn is_steady(&mut self, entry: LateEntry) -> bool {
         match self.first_late {
             Some(first) if first.lag_ms.abs_diff(entry.lag_ms) < JUMP_MS_MIN => {

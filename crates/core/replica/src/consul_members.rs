@@ -75,9 +75,7 @@ pub enum ConsulQuorum {
     None,
     /// One Consul server is alive, and it needs others for a quorum.
     WithoutQuorum,
-    /// The gossip pool has enough live servers that run Consul, rather than Tribune, that they may
-    /// have a leader or be able to elect one. This is the case during a migration from Consul, for
-    /// example.
+    /// Enough Consul servers are alive that they may have a leader, or be able to elect one.
     Electable,
 }
 
@@ -88,18 +86,16 @@ impl ConsulQuorum {
         programs.fold(ConsulQuorum::None, ConsulQuorum::with_member)
     }
 
-    /// Takes one more live gossip member into account when working out whether Consul's servers
-    /// could elect a leader. `program` is the software that the member runs.
+    /// Returns the state of Consul's quorum after counting one more live gossip member, which runs
+    /// `program`.
     fn with_member(self, program: Program) -> ConsulQuorum {
         match (self, program) {
             (_, Program::Tribune | Program::ConsulClient) => self,
             (ConsulQuorum::None, Program::ConsulServer { leads_alone: false }) => {
                 ConsulQuorum::WithoutQuorum
             }
-            // `program` is a Consul server that either needs no other server to become the leader
-            // (its tags show `bootstrap` or `expect=1`), or is at least the second live one that we
-            // have found. We do not know the size of Consul's cluster, but two servers may already
-            // be a majority. So play safe, and assume that Consul can elect a leader.
+            // This Consul server can lead alone, or is not the first live one. The size of Consul's
+            // cluster is unknown, but two servers may already be a majority, so play safe.
             (_, Program::ConsulServer { .. }) => ConsulQuorum::Electable,
         }
     }
@@ -111,7 +107,7 @@ pub struct PoolCensus {
     /// The Consul servers that have not left the pool, sorted by name.
     pub consul_servers: Vec<ConsulServer>,
     pub consul_quorum: ConsulQuorum,
-    /// The gossip addresses of Consul's living client agents.
+    /// The gossip addresses of Consul's live client agents.
     pub consul_clients: Vec<SocketAddr>,
     /// The gossip addresses of the live agents that run an older version of Tribune. Those agents
     /// recognise a server only by the tag `role=consul`, so servers normally set that tag while
@@ -154,10 +150,10 @@ impl PoolCensus {
         census
     }
 
-    /// The names of Consul's living servers.
+    /// The names of Consul's live servers.
     pub fn living_servers(&self) -> impl Iterator<Item = &str> {
-        let living = self.consul_servers.iter().filter(|server| server.is_alive);
-        living.map(|server| server.name.as_str())
+        let live = self.consul_servers.iter().filter(|server| server.is_alive);
+        live.map(|server| server.name.as_str())
     }
 }
 
@@ -218,12 +214,9 @@ impl ServingPolicy {
     pub fn answers_consul_agents(self) -> bool {
         match self.mode {
             None => self.consul_quorum == ConsulQuorum::None,
-            // After a migration, someone may start the old Consul servers again. If they can elect
-            // a leader, they can accept writes and grant locks, so this cluster stops answering
-            // Consul's agents. Otherwise the agents would use two clusters with different data.
-            //
-            // If the Consul servers cannot elect a leader, keep answering, or the agents would have
-            // no working server at all.
+            // If the old Consul servers are started again and can elect a leader, stop answering,
+            // or Consul's agents would use two clusters with different data. Otherwise keep
+            // answering, or those agents would have no working server.
             Some(Mode::Serving | Mode::Standby) => self.consul_quorum != ConsulQuorum::Electable,
             Some(Mode::Withdrawn) => false,
         }
@@ -293,10 +286,8 @@ impl Candidate {
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         let has_begun_migration = self.mode.is_some();
         if has_begun_migration {
-            // Returning true sets the gossip tag `role=consul`, by which Consul's agents and older
-            // versions of Tribune find their servers. Set it only once this server has caught up
-            // with the leader. Until then, it may have missed that an operator has moved those
-            // agents back to Consul's servers.
+            // Wait until this server has caught up with the leader. It may have missed that an
+            // operator has moved the agents back to Consul's servers.
             let is_needed = self.serves_consul_agents || has_older_tribune_agents;
             return self.is_current && is_needed;
         }
@@ -306,20 +297,12 @@ impl Candidate {
         // failed Consul server counts too, because it may come back until an operator removes it.
         let has_no_consul_servers = census.consul_servers.is_empty();
         if has_older_tribune_agents {
-            // Agents that run an older version of Tribune find servers only by the gossip tag
-            // `role=consul`. Servers of that version may need this server's vote to elect a leader,
-            // so set the tag at once if the pool has no Consul server.
-            //
-            // If the pool has a Consul server, a migration may be under way, and the tag could make
-            // that server add this one to its own Raft cluster. So wait until this server has
-            // caught up with its leader, and knows whether a migration has begun.
+            // Servers of an older Tribune version may need this server's vote to elect a leader, so
+            // set the tag `role=consul` at once if the pool has no Consul server. Otherwise, wait
+            // until this server has caught up and knows whether a migration has begun.
             return has_no_consul_servers || self.is_current;
         }
 
-        // Decide whether to set the gossip tag `role=consul`, by which Consul's client agents find
-        // servers. The tag is risky, because a Consul server that sees it may add this server to
-        // its own Raft cluster. So set it only if the pool has Consul client agents to serve and no
-        // Consul server, and this server has caught up with its leader.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
         is_needed && has_no_consul_servers && self.is_current
     }

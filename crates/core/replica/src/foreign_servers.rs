@@ -96,10 +96,8 @@ pub enum Refusal {
     Unformed,
 }
 
-/// Returns advice for an operator after two servers of different clusters have met. One way to
-/// resolve that is to delete one server's data directory, so that it joins the other cluster. The
-/// advice only suggests this for the server of the smaller cluster, because clients probably use
-/// the larger one.
+/// Returns advice for an operator after two servers of different clusters have met. It suggests
+/// deleting data only in the smaller cluster, because clients probably use the larger one.
 fn deletion_advice(own_servers: usize, other_servers: usize) -> &'static str {
     match other_servers.cmp(&own_servers) {
         Ordering::Less => " or, if it has no data of value, delete its data directory",
@@ -163,13 +161,18 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
             other: other_servers,
         });
     }
-    // `recoveries` is a history with one item for each time that an operator has rebuilt the
-    // cluster from one server's data. If one server's history is a prefix of the other's, that
-    // server has missed a rebuild, and its data is outdated.
-    //
-    // Skip this check unless both servers are members of the cluster. A server that only wants to
-    // join sends the cluster's id too, but has no data yet.
-    if own_hello.recoveries == other.recoveries || !own_hello.is_member || !other.is_member {
+    // A server that only wants to join sends the cluster's id too, but has no data to compare yet.
+    if !own_hello.is_member || !other.is_member {
+        return Comparison::Same;
+    }
+    compare_recoveries(own_hello, other)
+}
+
+/// Compares the histories of two members of one cluster. A history has one item for each time that
+/// an operator has recovered the cluster from one server's data. A server whose history is a prefix
+/// of the other's has missed a recovery, so its data is outdated.
+fn compare_recoveries(own_hello: &Hello, other: &Hello) -> Comparison {
+    if own_hello.recoveries == other.recoveries {
         Comparison::Same
     } else if own_hello.recoveries.starts_with(&other.recoveries) {
         Comparison::Refused(Refusal::Recovered)
@@ -181,7 +184,7 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
 }
 
 /// Decides which of two server processes may keep running, if one runs on a copy of the other's
-/// data directory.
+/// data directory. If both ran, they could vote twice under one Raft id.
 ///
 /// A process that knows of a leader is preferred, because it is already working in the cluster. If
 /// both or neither do, the one with the lower `boot_count` is preferred. That counter is stored in
@@ -191,12 +194,7 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
 /// # Errors
 /// Returns [`Fatal::Copied`] if the other process is preferred, so that this one must stop.
 pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fatal> {
-    // Two server processes have the same Raft id, because one runs on a copy of the other's data
-    // directory. Only one may keep running, or they could vote twice. Both compute the same ranks,
-    // and the process with the lower rank wins.
-    //
-    // A process that knows a leader comes first, since `false` sorts before `true`. Next comes the
-    // process that has recorded fewer starts, which is normally the original. The random process id
+    // The process with the lower rank wins, and `false` sorts before `true`. The random process id
     // breaks a tie.
     let rank = |hello: &Hello| (!hello.has_leader, hello.server.boot_count, hello.process);
     if rank(own_hello) < rank(other) {

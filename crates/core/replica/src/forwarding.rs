@@ -24,13 +24,13 @@ use crate::request_types::{ClusterError, LeaderWork, Priority, RequestId, Signal
 /// A request is sent again after this time without an answer: the network may have lost it.
 const RESEND_AFTER: Duration = Duration::from_secs(2);
 
-/// How soon a follower with a full or stalled disk first resends a forwarded write to the leader.
-///
-/// A follower normally learns the result of a write by applying its log entry. With a bad disk it
-/// cannot do that. Instead it sends the write again, and the leader replies with the result. The
-/// first interval is short, so that the client gets its answer soon. The interval doubles with each
-/// attempt, because resending a large write often would waste bandwidth.
+/// How soon a follower with a full or stalled disk first resends a forwarded write, to ask the
+/// leader for its outcome. The interval is short so that the client is answered soon. It doubles
+/// with each attempt, because resending a large write often would waste bandwidth.
 const RESEND_AFTER_IF_STUCK: Duration = Duration::from_millis(200);
+
+/// The maximum number of times that `RESEND_AFTER_IF_STUCK` is doubled.
+const RESEND_DOUBLINGS_MAX: u32 = 8;
 
 /// After the leader has reported the outcome of a write, the answer to the client waits at most
 /// this long for this server to apply the write.
@@ -65,9 +65,8 @@ pub(crate) struct Forwarding {
     leader_id: u64,
     leader_term: u64,
     leader_since: Duration,
-    /// The results that the leader has sent for forwarded writes, keyed by log index and request.
-    /// Each result is held back briefly, so that this server can apply the write before it replies
-    /// to the client.
+    /// The leader's outcomes of forwarded writes that this server has not applied yet, by log index
+    /// and request.
     outcomes: BTreeMap<(u64, RequestId), HeldOutcome>,
     /// The highest log index of a write that this server has confirmed to a client without having
     /// applied it yet. Reads go to the leader until that index is applied, so that clients see
@@ -75,8 +74,8 @@ pub(crate) struct Forwarding {
     early_answer_index: u64,
 }
 
-/// The leader's result for a write that this server has forwarded. The result is held back briefly,
-/// so that this server can apply the write first and the client can then read what it wrote.
+/// The leader's outcome of a write that this server has forwarded. It is held back briefly, so that
+/// this server can apply the write first and the client can then read what it wrote.
 #[derive(Debug)]
 struct HeldOutcome {
     arrived_at: Duration,
@@ -89,7 +88,7 @@ struct WaitingRequest {
     work: LeaderWork,
     /// If this write came from a client agent, that agent has reported that it will never again
     /// retry any of its writes with a sequence number up to and including this value.
-    agent_done_through: u64,
+    agent_answered_through: u64,
     bytes: usize,
     /// The request fails at this time. Each new leader extends the deadline.
     deadline: Duration,
@@ -97,7 +96,7 @@ struct WaitingRequest {
     /// How often the request was sent to the current leader.
     attempts: u32,
     /// True if an earlier leader may already have written the request to its log.
-    is_uncertain: bool,
+    may_be_in_log: bool,
 }
 
 impl WaitingRequest {
@@ -105,24 +104,24 @@ impl WaitingRequest {
         request: RequestId,
         work: LeaderWork,
         deadline: Duration,
-        is_uncertain: bool,
+        may_be_in_log: bool,
     ) -> WaitingRequest {
         let bytes = encoded_bytes(&work);
         WaitingRequest {
             request,
             work,
-            agent_done_through: 0,
+            agent_answered_through: 0,
             bytes,
             deadline,
             sent_at: None,
             attempts: 0,
-            is_uncertain,
+            may_be_in_log,
         }
     }
 
     /// True if a leader may have received the request, and so may have applied it.
     fn may_be_applied(&self) -> bool {
-        self.is_uncertain || self.attempts > 0
+        self.may_be_in_log || self.attempts > 0
     }
 
     /// Returns the error for a request that got no answer. The error tells the client whether the
@@ -141,7 +140,7 @@ impl WaitingRequest {
             return false;
         };
         let interval = if is_stuck {
-            let doublings = self.attempts.saturating_sub(1).min(8);
+            let doublings = self.attempts.saturating_sub(1).min(RESEND_DOUBLINGS_MAX);
             (RESEND_AFTER_IF_STUCK * 2_u32.pow(doublings)).min(RESEND_AFTER)
         } else {
             RESEND_AFTER
@@ -184,10 +183,8 @@ impl Forwarding {
         }
     }
 
-    /// Normally, a follower confirms a forwarded write to its client only after applying the write
-    /// itself. If that takes too long, it passes on the leader's result early. This returns the
-    /// highest log index of a write that was confirmed early. Later reads must not use an older
-    /// state, or a client could miss its own write.
+    /// Returns the highest log index of a write that this server has confirmed to a client before
+    /// applying it. Later reads must not use an older state, or a client could miss its own write.
     pub fn answered_at(&self) -> u64 {
         self.early_answer_index
     }
@@ -204,7 +201,7 @@ impl Forwarding {
     pub fn begin(&mut self) -> Origin {
         self.last_sequence += 1;
         self.unanswered.insert(self.last_sequence);
-        self.origin(self.last_sequence)
+        self.own_origin(self.last_sequence)
     }
 
     /// Marks the request with the id `origin` as answered. Call this when this server, as the
@@ -219,7 +216,7 @@ impl Forwarding {
         }
     }
 
-    fn origin(&self, sequence: u64) -> Origin {
+    fn own_origin(&self, sequence: u64) -> Origin {
         Origin {
             process: self.process,
             sequence,
@@ -247,8 +244,8 @@ impl Forwarding {
         origin: Option<Origin>,
         deadline: Duration,
     ) -> Option<ClientAnswer> {
-        let is_uncertain = false;
-        let waiting = WaitingRequest::new(request, work, deadline, is_uncertain);
+        let may_be_in_log = false;
+        let waiting = WaitingRequest::new(request, work, deadline, may_be_in_log);
         let bytes = self.waiting_bytes + waiting.bytes;
         if !Priority::of_work(&waiting.work).has_room(bytes, PENDING_BYTES_MAX) {
             return Some(ClientAnswer::failed(
@@ -271,8 +268,8 @@ impl Forwarding {
         work: LeaderWork,
         deadline: Duration,
     ) -> Option<ClientAnswer> {
-        let is_uncertain = true;
-        let waiting = WaitingRequest::new(request, work, deadline, is_uncertain);
+        let may_be_in_log = true;
+        let waiting = WaitingRequest::new(request, work, deadline, may_be_in_log);
         self.insert(origin, waiting)
     }
 
@@ -280,14 +277,14 @@ impl Forwarding {
     /// same request may already be waiting. In that case the new request replaces the old one, and
     /// an error answer for the old one is returned.
     fn insert(&mut self, origin: Origin, mut waiting: WaitingRequest) -> Option<ClientAnswer> {
-        waiting.agent_done_through = origin.answered;
+        waiting.agent_answered_through = origin.answered;
         self.waiting_bytes += waiting.bytes;
         let key = (origin.process, origin.sequence);
         self.unsent.insert(key);
         let earlier = self.waiting.insert(key, waiting)?;
         self.waiting_bytes -= earlier.bytes;
         if let Some(replacement) = self.waiting.get_mut(&key) {
-            replacement.is_uncertain |= earlier.may_be_applied();
+            replacement.may_be_in_log |= earlier.may_be_applied();
         }
         let error = ClusterError::LeadershipLost;
         Some(ClientAnswer::failed(earlier.request, &earlier.work, error))
@@ -308,7 +305,7 @@ impl Forwarding {
             if leader_id != NO_LEADER {
                 waiting.deadline = waiting.deadline.max(now + leader_wait);
             }
-            waiting.is_uncertain |= waiting.attempts > 0;
+            waiting.may_be_in_log |= waiting.attempts > 0;
             waiting.attempts = 0;
         }
     }
@@ -326,7 +323,7 @@ impl Forwarding {
     /// Returns the requests to send to the leader now, and marks them as sent.
     pub fn take_unsent(&mut self, now: Duration) -> Vec<LeaderRequest> {
         let term = self.leader_term;
-        let own_answered = self.answered();
+        let own_answered_through = self.answered();
         let mut requests = Vec::new();
         for key in std::mem::take(&mut self.unsent) {
             let Some(waiting) = self.waiting.get_mut(&key) else {
@@ -334,9 +331,9 @@ impl Forwarding {
             };
             let (process, sequence) = key;
             let answered = if process == self.process {
-                own_answered
+                own_answered_through
             } else {
-                waiting.agent_done_through
+                waiting.agent_answered_through
             };
             waiting.sent_at = Some(now);
             waiting.attempts += 1;
@@ -364,12 +361,12 @@ impl Forwarding {
             request: waiting.request,
             work: waiting.work,
             origin: if process == self.process {
-                self.origin(sequence)
+                self.own_origin(sequence)
             } else {
                 Origin {
                     process,
                     sequence,
-                    answered: waiting.agent_done_through,
+                    answered: waiting.agent_answered_through,
                 }
             },
         });
@@ -411,13 +408,10 @@ impl Forwarding {
             (LeaderWork::Signal(_), Ok(LeaderAnswer::Signal(outcome))) => {
                 ClientAnswer::Signal(request, Ok(outcome))
             }
-            // The leader has refused the request. Pass its error on to the client only if this
-            // server sent the request to that leader just once. If it was sent twice, the leader
-            // may have refused one attempt and executed the other, so the next arm returns
-            // `unanswered_error` instead.
-            //
-            // Attempts with earlier leaders do not matter. If one of those had been committed, the
-            // current leader would have replied with its result and not with an error.
+            // Pass the leader's error on only if the request was sent to that leader just once.
+            // Otherwise it may have refused one attempt and executed another. Attempts with earlier
+            // leaders do not matter: if one had been committed, this leader would have replied with
+            // its outcome.
             (work, Err(error)) if waiting.attempts <= 1 => {
                 ClientAnswer::failed(request, work, error)
             }
@@ -451,14 +445,12 @@ impl Forwarding {
         answers
     }
 
-    /// A follower holds back the leader's answer to a forwarded write until it has applied the
-    /// write itself. This method removes and returns the answers that have been held for too long.
-    /// If `is_stuck` is true, this server cannot apply entries at present, so all held answers are
+    /// Removes and returns the answers that have waited too long for this server to apply their
+    /// writes. If `is_stuck` is true, this server cannot apply entries, so all held answers are
     /// returned.
     ///
-    /// This server's state does not contain these writes yet, so a client's next read could miss
-    /// its own write. To prevent that, the caller must tell readers the highest log index of these
-    /// writes, [`Forwarding::answered_at`], before it sends the answers.
+    /// The caller must tell readers the index [`Forwarding::answered_at`] before it sends the
+    /// answers, or a client's next read could miss its own write.
     pub fn overdue(&mut self, now: Duration, is_stuck: bool) -> Vec<ClientAnswer> {
         if self.outcomes.is_empty() {
             return Vec::new();

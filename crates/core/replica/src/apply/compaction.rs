@@ -15,6 +15,25 @@ use super::EVENTS_MAX;
 use crate::config::ReplicaConfig;
 use crate::leader::disk_space::DiskSpace;
 
+/// The log may always grow by this much, however small the state is. Writing snapshots more often
+/// would cost more than reading this much log at the next start.
+pub const LOG_BYTES_MIN: u64 = 16 << 20;
+
+/// A large snapshot is expensive to write. So changes outside the KV store make a snapshot due only
+/// once there has been one of them for every this many bytes of the last snapshot.
+const SLOW_CHANGE_BYTES: u64 = 2 << 10;
+
+/// During a restore, the log may grow to this multiple of its usual limit before a snapshot is due.
+/// If the last snapshot is larger than that, the log may grow to the snapshot's size.
+///
+/// Each snapshot rewrites everything restored so far, so taking them at a fixed interval would make
+/// a restore take quadratic time.
+const RESTORE_FACTOR: u64 = 4;
+
+/// The minimum time between two snapshots after a failure or on a full disk. Without it, the disk
+/// would constantly write the whole state.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
 /// The growth of the log since the last snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
@@ -28,17 +47,14 @@ pub(crate) struct Compaction {
     /// The total size of the log entries that were applied since this server last started writing a
     /// snapshot. It determines when the next snapshot is due.
     log_bytes: u64,
-    /// When a snapshot write starts, `log_bytes` is reset to zero, and its old value is saved here.
-    /// If the write fails, the value is added back, so that those log entries count towards the
-    /// next snapshot.
+    /// The value of `log_bytes` when the current snapshot write started. If the write fails, it is
+    /// added back, so that those log entries count towards the next snapshot.
     covered_bytes: u64,
     /// The number of changes since the last snapshot was started, not counting changes to the KV
     /// store. They are tracked because they take much longer to replay than KV writes.
     slow_changes: u64,
-    /// The number of non-KV changes that the snapshot being written has taken off the counter
-    /// `slow_changes`. That counter decides when a snapshot is due, and is reset to zero when a
-    /// snapshot write starts. If the write fails, this number is added back, so that those changes
-    /// count towards the next snapshot.
+    /// The value of `slow_changes` when the current snapshot write started. If the write fails, it
+    /// is added back, so that those changes count towards the next snapshot.
     covered_slow_changes: u64,
     /// True while a snapshot is being written.
     is_writing: bool,
@@ -49,29 +65,6 @@ pub(crate) struct Compaction {
     /// After a failure, no snapshot is due before this time.
     not_before: Duration,
 }
-
-/// The log may always grow by this much, however small the state is. Writing snapshots more often
-/// would cost more than reading this much log at the next start.
-pub const LOG_BYTES_MIN: u64 = 16 << 20;
-
-/// Limits how often a server with a large state writes snapshots.
-///
-/// Changes to the catalog and other non-KV data take long to replay at a restart, so a snapshot is
-/// due after `snapshot_entries` of them. But a large snapshot is expensive to write. So the server
-/// also waits until there has been one of these changes for every `SLOW_CHANGE_BYTES` bytes of the
-/// last snapshot.
-const SLOW_CHANGE_BYTES: u64 = 2 << 10;
-
-/// During a restore, the log may grow to this multiple of its usual limit before a snapshot is due.
-/// If the last snapshot is larger than that, the log may grow to the snapshot's size.
-///
-/// Each snapshot rewrites everything restored so far, so taking them at a fixed interval would make
-/// a restore take quadratic time.
-const RESTORE_FACTOR: u64 = 4;
-
-/// The minimum time between two snapshots after a failure or on a full disk. Without it, the disk
-/// would constantly write the whole state.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 impl Compaction {
     /// Starts with the index and length of the recovered snapshot; both are 0 if there is none.
@@ -94,15 +87,12 @@ impl Compaction {
     /// `entries` is the number of log entries just applied, and `events` lists the changes that
     /// they made.
     pub fn changed(&mut self, entries: usize, events: &[Event]) {
-        // `slow_changes` counts the changes that take long to replay at a restart, and a snapshot
-        // is due once there are many. A log entry that changes nothing produces no event, but can
-        // take just as long to replay. So if there are more entries than events, count the extra
-        // entries too.
+        // A log entry that changes nothing produces no event, but can take just as long to replay
+        // as one that does. So count the entries in excess of the events too.
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
-                // These two events do not count as changes that are slow to replay at a restart. KV
-                // writes replay quickly, and lead to a snapshot through the size of the log
+                // KV writes replay quickly, and lead to a snapshot through the size of the log
                 // instead. `JournalTurned` changes no data.
                 Event::Kv { .. } | Event::JournalTurned => 0,
                 // `Reset` is emitted in place of the individual events if there are more than
@@ -129,22 +119,8 @@ impl Compaction {
             return false;
         }
 
-        // A snapshot is due if the log has grown too large since the last snapshot, however few
-        // entries it has.
         let is_log_too_large = self.log_bytes >= self.log_bytes_max(config);
-        // Decide whether a snapshot would make the next restart noticeably faster. That requires at
-        // least `snapshot_entries` new log entries, which is a setting, and one of two conditions:
-        //
-        // - The log has grown by half the size of the last snapshot.
-        // - The log holds many changes to data other than the KV store, which are slow to replay.
-        //   The threshold, `slow_changes_max`, grows with the state, because a large snapshot is
-        //   expensive to write.
-        let slow_changes_max = config
-            .snapshot_entries
-            .max(self.last_snapshot_bytes / SLOW_CHANGE_BYTES);
-        let speeds_up_start =
-            self.log_bytes >= self.last_snapshot_bytes / 2 || self.slow_changes >= slow_changes_max;
-        let is_worthwhile = new_entries >= config.snapshot_entries && speeds_up_start;
+        let is_worthwhile = new_entries >= config.snapshot_entries && self.speeds_up_start(config);
         let is_due = is_wanted || disk.is_short() || is_worthwhile || is_log_too_large;
 
         if is_due {
@@ -153,6 +129,15 @@ impl Compaction {
             self.covered_bytes = std::mem::take(&mut self.log_bytes);
         }
         is_due
+    }
+
+    /// True if a snapshot would make the next start noticeably faster, because the log is large
+    /// compared with the state, or holds many changes that are slow to replay.
+    fn speeds_up_start(&self, config: &ReplicaConfig) -> bool {
+        let slow_changes_max = config
+            .snapshot_entries
+            .max(self.last_snapshot_bytes / SLOW_CHANGE_BYTES);
+        self.log_bytes >= self.last_snapshot_bytes / 2 || self.slow_changes >= slow_changes_max
     }
 
     /// Returns how much the log may grow before a snapshot is due, however few entries it has.
@@ -191,9 +176,8 @@ impl Compaction {
         self.log_bytes += self.covered_bytes;
         self.slow_changes += self.covered_slow_changes;
         let through = if is_disk_full { self.make_room() } else { None };
-        // Writing a snapshot has failed, so wait for `RETRY_AFTER` before the next attempt. But if
-        // old log entries are about to be deleted (`through` is `Some`), do not wait, because that
-        // may free enough disk space for the snapshot.
+        // Retry without a delay if old log entries are about to be dropped, because that may free
+        // enough disk space for the snapshot.
         if through.is_none() {
             self.not_before = now + RETRY_AFTER;
         }

@@ -37,12 +37,20 @@ const LIST_BYTES_MIN: usize = 4 << 10;
 /// answers.
 const LIST_BYTES_MAX: usize = 4 << 20;
 
-/// A KV list that changes between any two reads would only waste space in the cache. So a list is
-/// cached only once it has been read twice without a change in between. To detect that, the cache
-/// remembers the key prefix and the result's index of each recent list query.
-///
-/// This is the memory limit for those records, in bytes.
+/// The memory limit, in bytes, for remembering the key prefix and index of recent KV list queries.
+/// These records show whether a list was read twice without a change. Only then is it cached,
+/// because a list that changes between reads would waste space.
 const PREFIXES_BYTES_MAX: usize = 1 << 20;
+
+/// The estimated size of a row in an answer: a pointer, its slot in a list, and spare capacity.
+const ROW_BYTES: usize = 32;
+
+/// The estimated size of a `NodeInfo` without its services and checks, as a multiple of
+/// `ROW_BYTES`.
+const NODE_INFO_ROWS: usize = 2;
+
+/// The estimated size of a service name or key prefix in a map, including the map's overhead.
+const NAME_BYTES: usize = 96;
 
 /// An answer whose bytes count towards the size of the cache until it is dropped.
 #[derive(Debug)]
@@ -129,17 +137,17 @@ impl Drop for CountedAnswer {
     }
 }
 
-/// The cache of query results. It limits both the number of results and their total size.
+/// The cache of answers to queries. It limits both their number and their total size.
 ///
-/// Each result is stored as an `Arc<S>`, which all requests for that result share. Besides the
-/// result, `S` may hold encoded forms of it, such as JSON. So a cached result can grow after it was
+/// Each answer is stored as an `Arc<S>`, which all requests for that answer share. `S` may also
+/// hold encoded forms of the answer, such as JSON, so a cached answer can grow after it was
 /// inserted.
 #[derive(Debug)]
 pub struct AnswerCache<S> {
     pub(super) answers: Cache<(Query, PermissionsId), Arc<S>, ANSWERS_MAX>,
     size: Arc<CacheSize>,
     /// For each listed key prefix, the index that the list had when it was last read.
-    lists: Cache<Key, Index, PREFIXES_BYTES_MAX>,
+    list_indexes: Cache<Key, Index, PREFIXES_BYTES_MAX>,
 }
 
 impl<S> Default for AnswerCache<S> {
@@ -147,7 +155,7 @@ impl<S> Default for AnswerCache<S> {
         AnswerCache {
             answers: Cache::default(),
             size: Arc::default(),
-            lists: Cache::default(),
+            list_indexes: Cache::default(),
         }
     }
 }
@@ -167,8 +175,8 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
     /// Records a read of the key list with this prefix. Returns true if the list is unchanged since
     /// the previous read. A list that is different on every read is not worth caching.
     fn is_repeated(&mut self, prefix: &Key, index: Index) -> bool {
-        let last = self.lists.find(prefix, |last| Some(*last));
-        self.lists
+        let last = self.list_indexes.find(prefix, |last| Some(*last));
+        self.list_indexes
             .insert(prefix.clone(), index, prefix.as_bytes().len() + NAME_BYTES);
         last == Some(index)
     }
@@ -192,29 +200,10 @@ pub(super) fn answer<S: ServerAccess>(
     query: &Query,
     permissions: &Permissions,
 ) -> Arc<S::Shared> {
-    // The cache is checked by comparing the Raft index that `query` would report now with that of
-    // the cached answer. For a KV list query, the `match` below can find that index only by running
-    // the query. It keeps the result here, so that the query is not run twice.
-    let mut computed = None;
-    // The index of the current answer to `query`. A cached answer is up to date only if it has the
-    // same index. `None` means that this answer should not be cached.
-    let cacheable_index = match query {
-        // Finding the rows of a list is cheap, so it is done for every read. If the rows turn out
-        // to be the same, the cached answer saves encoding them again.
-        Query::Kv(KvQuery::List(prefix)) => {
-            let answer = view.answer(query, permissions);
-            let has_cacheable_size =
-                (LIST_BYTES_MIN..=LIST_BYTES_MAX).contains(&rows_bytes(&answer.body));
-            let is_cacheable = has_cacheable_size
-                && server.with_answers(|cache| cache.is_repeated(prefix, answer.index));
-            let index = is_cacheable.then_some(answer.index);
-            computed = Some(answer);
-            index
-        }
-        // An answer sorted by distance is not cached, because distances change without a new index.
-        Query::Catalog(query) if query.near.is_some() => None,
-        query => view.indexes(query).map(|indexes| indexes.answer),
-    };
+    let Lookup {
+        cacheable_index,
+        computed,
+    } = prepare_lookup(server, view, query, permissions);
     let Some(index) = cacheable_index else {
         let answer = computed.unwrap_or_else(|| view.answer(query, permissions));
         // Free the query's compiled filter, which can be large. Otherwise it would stay in memory
@@ -226,9 +215,8 @@ pub(super) fn answer<S: ServerAccess>(
     let key = (query.clone(), permissions.id());
     let (found, cache_size) =
         server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
-    // `found` is a cached answer with the same Raft index that the query would report now. For a KV
-    // list query, the current rows are already at hand in `computed`. As an additional check, use
-    // the cached answer only if it holds those same rows.
+    // The current rows of a KV list are already at hand. As an additional check, use the cached
+    // list only if it holds those same rows.
     let matches_computed = |cached: &Arc<S::Shared>| {
         let counted: &CountedAnswer = cached.as_ref().as_ref();
         computed
@@ -236,9 +224,8 @@ pub(super) fn answer<S: ServerAccess>(
             .is_none_or(|computed| has_same_rows(&counted.answer.body, &computed.body))
     };
     if let Some(cached) = found.filter(matches_computed) {
-        // Free the query's compiled filter, which can be large. Clones of a query share one
-        // compiled filter, and `unload` frees it for all of them. Merely dropping `query` would not
-        // free it, because the cache may hold a clone as a key.
+        // Merely dropping `query` would not free its large compiled filter, because the cache may
+        // hold a clone as a key, and clones share the filter.
         query.unload();
         return cached;
     }
@@ -251,6 +238,48 @@ pub(super) fn answer<S: ServerAccess>(
     let answer = Arc::new(S::Shared::from(answer));
     server.with_answers(|cache| cache.insert(key, answer.clone()));
     answer
+}
+
+/// What is known about the answer to a query before the cache is searched.
+struct Lookup {
+    /// The index that a cached answer must have to be current. `None` if the answer should not be
+    /// cached.
+    cacheable_index: Option<Index>,
+    /// The answer, if the query had to be run to find its index. This spares a second run.
+    computed: Option<Answer>,
+}
+
+/// Decides whether the answer to `query` should be cached, and finds its current index.
+fn prepare_lookup<S: ServerAccess>(
+    server: &S,
+    view: &View,
+    query: &Query,
+    permissions: &Permissions,
+) -> Lookup {
+    match query {
+        // Finding the rows of a list is cheap, so it is done for every read. If the rows turn out
+        // to be the same, the cached answer saves encoding them again.
+        Query::Kv(KvQuery::List(prefix)) => {
+            let answer = view.answer(query, permissions);
+            let has_cacheable_size =
+                (LIST_BYTES_MIN..=LIST_BYTES_MAX).contains(&rows_bytes(&answer.body));
+            let is_cacheable = has_cacheable_size
+                && server.with_answers(|cache| cache.is_repeated(prefix, answer.index));
+            Lookup {
+                cacheable_index: is_cacheable.then_some(answer.index),
+                computed: Some(answer),
+            }
+        }
+        // An answer sorted by distance is not cached, because distances change without a new index.
+        Query::Catalog(query) if query.near.is_some() => Lookup {
+            cacheable_index: None,
+            computed: None,
+        },
+        query => Lookup {
+            cacheable_index: view.indexes(query).map(|indexes| indexes.answer),
+            computed: None,
+        },
+    }
 }
 
 /// Estimates the memory that a query takes, in bytes. This includes its strings, such as names and
@@ -331,13 +360,3 @@ fn catalog_row_count(body: &CatalogBody) -> usize {
             .sum(),
     }
 }
-
-/// The estimated size of a row in an answer: a pointer, its slot in a list, and spare capacity.
-const ROW_BYTES: usize = 32;
-
-/// The estimated size of a `NodeInfo` without its services and checks, as a multiple of
-/// `ROW_BYTES`.
-const NODE_INFO_ROWS: usize = 2;
-
-/// The estimated size of a service name or key prefix in a map, including the map's overhead.
-const NAME_BYTES: usize = 96;

@@ -193,39 +193,13 @@ pub fn announce<S: ServerAccess>(
     let StateUpdate { view, events } = server.with_waiters(Waiters::take_unannounced)?;
 
     if server.acl().settings.is_enabled && events.iter().any(changes_permissions) {
-        // Get all waiting queries, with identical ones grouped together. Passing `Event::Reset`
-        // does that, because this event affects every query.
-        let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-        // If the permissions of a blocking query's token have changed while the query was waiting,
-        // restart the query so that it is authorized again.
-        //
-        // Look up the permissions in the server's newest state. `view` is the state right after
-        // `events`, and more entries may have been applied since. A query that was authorized
-        // against those newer entries would be restarted needlessly if it were compared with
-        // `view`.
-        let newest = server.view();
-        let has_changed = |permissions| {
-            !server
-                .acl()
-                .still_hold(&newest, permissions, server.wall_ms())
-        };
-        for group in groups
-            .iter()
-            .filter(|group| has_changed(&group.permissions))
-        {
-            for waker in server.with_waiters(|waiters| waiters.take_group(group)) {
-                wake(waker, Wakeup::Restart);
-            }
-        }
+        restart_if_permissions_changed(server, &mut wake);
     }
 
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
-        // Find the current index of this query's result, to decide which waiting clients to wake.
-        // Normally, run the query once here, and share the answer among those clients.
-        //
-        // A query with a filter can be slow, and running it here would delay waking all other
-        // clients. So only look up the index of the last change to its data, and let the woken
-        // clients run the query themselves.
+        // The index decides which clients of the group are woken. For a query with a filter, which
+        // can be slow, only look up the last change to its data. Run other queries once here, and
+        // share the answer.
         let (index, answer) = match view.indexes(&group.query) {
             Some(indexes) if group.query.has_filter() => (indexes.change, None),
             _ => {
@@ -240,6 +214,30 @@ pub fn announce<S: ServerAccess>(
     }
     server.with_waiters(Waiters::announced);
     Some(view)
+}
+
+/// Restarts each blocking query whose token's permissions have changed while it was waiting, so
+/// that it is authorized again.
+fn restart_if_permissions_changed<S: ServerAccess>(
+    server: &S,
+    wake: &mut impl FnMut(S::Waker, Wakeup<S::Shared>),
+) {
+    // `Event::Reset` affects every query, so this returns all groups of waiting queries.
+    let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
+    // Use the newest state, not the one being announced. Otherwise a query that was authorized
+    // against newer log entries would be restarted needlessly.
+    let newest = server.view();
+    for group in &groups {
+        let still_hold = server
+            .acl()
+            .still_hold(&newest, &group.permissions, server.wall_ms());
+        if still_hold {
+            continue;
+        }
+        for waker in server.with_waiters(|waiters| waiters.take_group(group)) {
+            wake(waker, Wakeup::Restart);
+        }
+    }
 }
 
 /// True for an event that may have changed the permissions of some token.

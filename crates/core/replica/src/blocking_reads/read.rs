@@ -17,11 +17,12 @@ use tribune_state::acl::Denial;
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::codec::{decode_answer, encode_query};
 use tribune_state::level::{LEVEL_COPIES, LEVEL_MESH, LEVEL_QUERIES};
-use tribune_state::{LogIndex, Permissions, Query, View};
+use tribune_state::{Answer, LogIndex, Permissions, Query, View};
 
 use super::answer_cache::CountedAnswer;
 use super::waiters::Ticket;
 use super::{ClusterError, Consistency, Read, ServerAccess, Wait, Wakeup, answer_cache, authorize};
+use crate::consensus::NO_LEADER;
 use crate::effect::{ConfirmedRead, Role};
 
 /// The timeout of a blocking query is extended by a random jitter, so that queries which started
@@ -41,10 +42,9 @@ pub struct ReadRequest {
     /// The caller's ACL permissions, as found when this read was last authorized. A blocking query
     /// is restarted if they change while it waits.
     permissions: Permissions,
-    /// If a follower does not know the ACL token of a read, it normally asks the leader before it
-    /// denies the read, because the token may be very new. True if that step is to be skipped.
-    /// Either the leader has already been asked, or the leader may run a version that is too old to
-    /// decode the query.
+    /// True if an unknown ACL token is denied without asking the leader, which a follower normally
+    /// does because the token may be very new. Either the leader has already been asked, or it may
+    /// be too old to decode the query.
     skips_token_recheck: bool,
     /// The log position of the newest state that this read has examined. A blocking query can
     /// examine several states, because it checks for a new answer both before and after it waits.
@@ -96,26 +96,18 @@ impl ReadRequest {
         // Holding the lease is not enough. If this leader's disk is slow, followers may already
         // have shown clients committed entries that the leader has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
-        // As far as this server knows, the cluster has not enabled the feature that this query is
-        // for, so the leader may run a version that cannot decode the query. Do not send the query
-        // to the leader, not even to double-check an unknown ACL token. Answer from this server's
-        // own state instead, because a feature stores no data until it is enabled.
-        if needs_higher_level(&self.query, &view) && role.caught_up {
+        // The leader may be too old to decode this query. So answer it here, and do not even ask
+        // the leader about an unknown ACL token.
+        if needs_disabled_feature(&self.query, &view) && role.caught_up {
             self.skips_token_recheck = true;
             return self.try_answer(server, &view);
         }
 
         match self.read.consistency {
             Consistency::Default if is_current => self.try_answer(server, &view),
-            // Even a stale read goes to the leader in two cases:
-            //
-            // - This server's disk cannot store new entries, so its state falls ever further
-            //   behind.
-            // - This server has confirmed a write to a client, but has not applied the write itself
-            //   yet. Clients must see their own writes, even in stale reads.
-            //
-            // Both can happen while `caught_up` is true, because that only says that the server has
-            // caught up once since it started.
+            // Even a stale read goes to the leader if this server's disk cannot store new entries,
+            // or if it has not applied a write that it has confirmed: clients must see their own
+            // writes. `caught_up` only says that the server has caught up once since it started.
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
                 self.ask_leader(server, &view)
             }
@@ -126,15 +118,13 @@ impl ReadRequest {
                 self.try_answer(server, &view)
             }
             Consistency::Stale => ReadStep::AwaitCaughtUp(server.now() + server.leader_wait()),
-            // Have the leader confirm the read. `ask_leader` attaches the encoded query, so that
-            // the query can be forwarded to another server if this one cannot answer it. That is
-            // needed even if this server is the leader, because it may step down before the read is
-            // answered.
             _ => self.ask_leader(server, &view),
         }
     }
 
-    /// Returns the step that asks the leader to confirm the read.
+    /// Returns the step that asks the leader to confirm the read. The step carries the encoded
+    /// query, so that another server can answer it. Even a leader needs that, because it may step
+    /// down before the read is answered.
     fn ask_leader<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
         self.skips_token_recheck = true;
         let level = view.system().level.max(server.role().leader_level);
@@ -172,51 +162,47 @@ impl ReadRequest {
             Err(error) => return ReadStep::Done(Err(error)),
         };
         match leader_answer {
-            // This server lags behind, so it has forwarded the blocking query to the leader. The
-            // leader's answer is no newer than what the client already has, so the query must wait
-            // for a change. Let it wait on this server. Because of the lag, it may be woken late,
-            // but it will not miss a change.
-            Some(answer)
-                if self
-                    .blocking_wait()
-                    .is_some_and(|wait| answer.index <= wait.index) =>
-            {
-                match authorize(server, &server.view(), &self.read.caller, &self.query) {
-                    Ok(permissions) => self.permissions = permissions,
-                    // This server lags behind, so it has forwarded a blocking query to the leader.
-                    // The leader has allowed the query, but has nothing newer than what the client
-                    // already has. The query would normally wait here for a change. It cannot,
-                    // because this server's outdated ACL state denies it. So return the leader's
-                    // answer at once, as if the wait had timed out.
-                    Err(_) => {
-                        return ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())));
-                    }
-                }
-                ReadStep::Park
-            }
-            Some(answer) => ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into()))),
+            Some(answer) => self.use_leader_answer(server, answer),
             None if is_stale => self.try_answer(server, &server.view()),
-            // The read was forwarded to the leader, which replied without a result. This server
-            // cannot compute a current result either, because a disk problem keeps it from storing
-            // new log entries. So the read fails.
-            //
-            // The leader's reply does not say why the result is missing. Normally, either the
-            // caller lacks permission, or the result was too long to send. Check the permissions
-            // here to choose between those two errors.
+            // The leader sent no answer, and a disk problem keeps this server from computing a
+            // current one. The leader gives no reason, but normally the caller lacks permission or
+            // the answer was too long to send. Check the permissions to choose between those
+            // errors.
             None if server.role().is_stuck() => {
                 let denial =
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
                 ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)))
             }
-            // The read was forwarded to the leader, which sent no result, for example because the
-            // result was too long. So this server must answer from its own state, once it has
-            // applied all entries that the leader has committed. `Confirm` waits for that. Pass an
-            // empty query, so that the read is not forwarded to the leader again.
+            // The leader sent no answer, so this server must catch up and answer the read itself.
+            // `Confirm` waits for that, and an empty query keeps the read from being forwarded
+            // again.
             None => {
                 let no_query = Bytes::new();
                 ReadStep::Confirm(no_query)
             }
         }
+    }
+
+    /// Returns the leader's answer to a forwarded query, unless it is a blocking query that must
+    /// wait. That query waits on this lagging server: it may be woken late, but misses no change.
+    fn use_leader_answer<S: ServerAccess>(
+        &mut self,
+        server: &S,
+        answer: Answer,
+    ) -> ReadStep<S::Shared> {
+        let must_wait = self
+            .blocking_wait()
+            .is_some_and(|wait| answer.index <= wait.index);
+        // If this server's outdated ACL state denies what the leader has allowed, the query cannot
+        // wait here. It is then answered at once, as if the wait had timed out.
+        if must_wait
+            && let Ok(permissions) =
+                authorize(server, &server.view(), &self.read.caller, &self.query)
+        {
+            self.permissions = permissions;
+            return ReadStep::Park;
+        }
+        ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())))
     }
 
     /// Authorizes the read and answers it from `view`, unless it is a blocking query that must
@@ -377,13 +363,12 @@ pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
     Some(view)
 }
 
-/// True if this server must answer `query` from its own state, because the leader may be too old to
-/// decode it.
+/// True if `query` is for a feature, such as prepared queries, that is not enabled yet in `view`.
 ///
-/// This concerns queries for a feature, such as prepared queries, that is not enabled yet in
-/// `view`. A feature is enabled only once every server runs a version that supports it. Until then
-/// it stores no data, so the leader would normally give the same answer.
-fn needs_higher_level(query: &Query, view: &View) -> bool {
+/// A feature is enabled only once every server supports it, so the leader may be too old to decode
+/// the query. Until then the feature stores no data, so this server normally gives the same answer
+/// as the leader would.
+fn needs_disabled_feature(query: &Query, view: &View) -> bool {
     match query {
         Query::Prepared(_) => view.system().level < LEVEL_QUERIES,
         Query::Copies(_) => view.system().level < LEVEL_COPIES,
@@ -402,8 +387,7 @@ fn needs_higher_level(query: &Query, view: &View) -> bool {
 }
 
 fn follows_a_leader(role: &Role) -> bool {
-    // The id 0 stands for no leader.
-    let has_leader = role.leader != 0;
+    let has_leader = role.leader != NO_LEADER;
     has_leader && !role.is_leader
 }
 

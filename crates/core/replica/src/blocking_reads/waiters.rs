@@ -17,12 +17,22 @@ use crate::apply::EVENTS_MAX;
 use crate::blocking_reads::answer_cache::query_bytes;
 use crate::effect::StateUpdate;
 
-/// The blocking queries that are waiting for a change. Identical queries with the same ACL token
-/// form a group. Groups are indexed by topic, which is the data that their answer depends on.
+/// The maximum number of blocking queries that can wait for a change on this server at the same
+/// time.
+pub const WAITING_MAX: usize = 65_536;
+
+/// The maximum total size of the waiting queries, including their names and filters. Identical
+/// queries with the same ACL token count once.
+pub const WAITING_BYTES_MAX: usize = 64 << 20;
+
+/// A state change with more events than this is queued without checking whether it affects a
+/// blocking query, because that check holds up the thread that applies the log.
+const CHECKED_EVENTS_MAX: usize = 256;
+
+/// The blocking queries that are waiting for a change.
 #[derive(Debug)]
 pub struct Waiters<W> {
-    /// The blocking queries that are waiting. Identical queries with the same ACL token form a
-    /// group, and the key is a unique number that identifies the group.
+    /// The groups of identical waiting queries, by their unique numbers.
     groups: BTreeMap<u64, Group<W>>,
     /// Maps a query to the number of the group in which identical queries wait together. The key
     /// includes the token's accessor id, because two tokens with equal permissions can lose them at
@@ -34,8 +44,7 @@ pub struct Waiters<W> {
     /// For each prefix length, the number of distinct queries that wait on a key prefix of that
     /// length. When a key changes, only its prefixes of these lengths are looked up.
     prefix_lengths: BTreeMap<usize, usize>,
-    /// The counter from which each waiting query, and each group of identical queries, gets a
-    /// unique number as its id. It holds the last number that was given out.
+    /// The last unique number that was given to a waiting query or to a group of them.
     last_number: u64,
     waiting_count: usize,
     /// The total size of the waiting queries. Identical queries with the same ACL token count once.
@@ -48,21 +57,8 @@ pub struct Waiters<W> {
     is_announcing: bool,
 }
 
-/// The maximum number of blocking queries that can wait for a change on this server at the same
-/// time.
-pub const WAITING_MAX: usize = 65_536;
-
-/// The maximum total size of the waiting queries, including their names and filters. Identical
-/// queries with the same ACL token count once.
-pub const WAITING_BYTES_MAX: usize = 64 << 20;
-
-/// When the state changes, `published` checks whether the change affects any blocking query, and
-/// drops the change if it affects none. That check holds up the thread that applies the log. So a
-/// change with more events than this skips the check, and is queued as if it affected some query.
-const CHECKED_EVENTS_MAX: usize = 256;
-
-/// The key by which identical blocking queries are grouped. It consists of the query, the caller's
-/// permissions, and the accessor id of the caller's ACL token.
+/// Identifies a group of identical blocking queries. The string is the accessor id of their ACL
+/// token.
 type GroupKey = ((Query, Permissions), String);
 
 /// Identical queries that wait with the same token.
@@ -150,7 +146,7 @@ impl<W> Waiters<W> {
         if self.waiting_count >= WAITING_MAX {
             return None;
         }
-        let group = match self.by_query.get(&with_accessor(key.clone())) {
+        let group = match self.by_query.get(&group_key(key.clone())) {
             Some(group) => *group,
             None => self.add_group(view, key)?,
         };
@@ -196,8 +192,7 @@ impl<W> Waiters<W> {
         self.take_wakers(group.group)
     }
 
-    /// Identical blocking queries wait together in a group. Removes the group whose id is `number`,
-    /// and returns the wakers of all its queries.
+    /// Removes the group of waiting queries with this number, and returns their wakers.
     fn take_wakers(&mut self, number: u64) -> Vec<W> {
         let Some(group) = self.groups.get_mut(&number) else {
             return Vec::new();
@@ -212,7 +207,9 @@ impl<W> Waiters<W> {
     /// Returns true if this made the queue non-empty. The caller must then schedule a call of
     /// [`Waiters::take_unannounced`].
     pub fn published(&mut self, published: StateUpdate) -> bool {
-        if published.events.is_empty() || self.waiting_count == 0 || self.ignores(&published.events)
+        if published.events.is_empty()
+            || self.waiting_count == 0
+            || self.concerns_no_query(&published.events)
         {
             // There is nobody to wake. No waiting query is affected, and a query that registers
             // later will already see this change.
@@ -239,26 +236,22 @@ impl<W> Waiters<W> {
         self.unannounced.take()
     }
 
-    /// Call this after waking the blocking queries that were affected by the changes from
-    /// [`Waiters::take_unannounced`]. It lets `Waiters` skip state changes that affect no waiting
-    /// query again.
+    /// Call this after waking the queries for the changes from [`Waiters::take_unannounced`].
     ///
-    /// Between the two calls, no change is skipped. Waking the queries updates the record of which
-    /// data each one depends on, so that record cannot be trusted in the meantime.
+    /// Between the two calls, `published` drops no change as irrelevant, because waking the queries
+    /// updates the record of which data each one depends on.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
 
     /// True if no query waits for these events, so that no thread needs to wake for them.
-    fn ignores(&self, events: &[Event]) -> bool {
-        // Two kinds of event can matter to any waiting query, whatever data it reads. `Reset` means
-        // that anything may have changed, and an ACL change may alter the permissions of any query.
-        // So never ignore those events.
+    fn concerns_no_query(&self, events: &[Event]) -> bool {
+        // After a `Reset` anything may have changed, and an ACL change may alter the permissions of
+        // any query.
         let concerns_all = |event: &Event| matches!(event, Event::Reset | Event::Acl { .. });
-        // A change can alter which data a waiting query depends on. For example, a query for one
-        // session watches all sessions once its own is gone. So while earlier changes are still
-        // queued or being processed, our record of those dependencies may be outdated. It then
-        // cannot be used to conclude that `events` affect no query.
+        // Changes that are still queued or being announced can alter which data a query depends on,
+        // so `by_topic` may be outdated. For example, a query for one session watches all sessions
+        // once its own is gone.
         let topics_may_change = self.is_announcing || self.unannounced.is_some();
         if topics_may_change || events.len() > CHECKED_EVENTS_MAX || events.iter().any(concerns_all)
         {
@@ -288,16 +281,21 @@ impl<W> Waiters<W> {
         affected
     }
 
-    /// Removes the queries in `affected` that wait for an index below `index`, and returns their
-    /// wakers. The other queries keep waiting, and the set of data that they depend on is
+    /// Removes the queries in `affected` that wait for an index below `answer_index`, and returns
+    /// their wakers. The other queries keep waiting, and the set of data that they depend on is
     /// recomputed from `view`.
-    pub fn take_due(&mut self, view: &View, affected: &AffectedGroup, index: Index) -> Vec<W> {
+    pub fn take_due(
+        &mut self,
+        view: &View,
+        affected: &AffectedGroup,
+        answer_index: Index,
+    ) -> Vec<W> {
         let Some(group) = self.groups.get_mut(&affected.group) else {
             return Vec::new();
         };
         let due: Vec<W> = group
             .waiting
-            .extract_if(.., |_, waiter| index > waiter.after_index)
+            .extract_if(.., |_, waiter| answer_index > waiter.after_index)
             .map(|(_, waiter)| waiter.waker)
             .collect();
         self.waiting_count -= due.len();
@@ -305,9 +303,8 @@ impl<W> Waiters<W> {
             self.drop_group(affected.group);
             return due;
         }
-        // `group.topics` lists the data that this group of blocking queries depends on, and is
-        // recomputed from the state `view` below. But the group may have been created after `view`
-        // was taken, with a list from a newer state. In that case, keep the newer list.
+        // A group that was created after `view` was taken already has topics from a newer state, so
+        // keep those.
         if view.at() < group.topics_at {
             return due;
         }
@@ -362,9 +359,10 @@ impl<W> Waiters<W> {
         self.query_bytes += bytes;
         self.last_number += 1;
         let number = self.last_number;
-        let topics = view.topics(&key.0);
+        let (query, _) = &key;
+        let topics = view.topics(query);
         self.add_topics(number, &topics);
-        self.by_query.insert(with_accessor(key.clone()), number);
+        self.by_query.insert(group_key(key.clone()), number);
         let (query, permissions) = key;
         let topics_at = view.at();
         let group = Group {
@@ -386,7 +384,7 @@ impl<W> Waiters<W> {
         self.query_bytes -= group.bytes;
         self.remove_topics(number, &group.topics);
         self.by_query
-            .remove(&with_accessor((group.query, group.permissions)));
+            .remove(&group_key((group.query, group.permissions)));
     }
 
     fn add_topics(&mut self, number: u64, topics: &[Topic]) {
@@ -428,7 +426,7 @@ impl<W> Waiters<W> {
     }
 }
 
-fn with_accessor(key: (Query, Permissions)) -> GroupKey {
+fn group_key(key: (Query, Permissions)) -> GroupKey {
     let (_, permissions) = &key;
     let accessor = permissions.accessor().to_owned();
     (key, accessor)

@@ -23,24 +23,30 @@ use crate::consul_members::{ConsulQuorum, Program};
 use crate::disk_health::DiskHealth;
 use crate::leader::node_reconciliation::PoolStatus;
 
+/// How long a client agent waits before it switches clusters, once its own servers are gone and
+/// `retry_join` has reached the servers of a different cluster. The delay is needed because its own
+/// servers may all be down for only a moment.
+const REPLACED_AFTER: Duration = Duration::from_secs(10);
+
+/// The maximum size of `Replacement::joined_names`, the set of agents that were reached through
+/// `retry_join`.
+const JOINED_NAMES_MAX: usize = 64;
+
 /// The cluster of a client agent, and the servers that it uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnCluster {
     /// The cluster that this client agent belongs to. A new agent has `None` here until it has
     /// learned a cluster id from the gossip tags of other agents.
     id: Option<ClusterId>,
-    /// If all servers of an agent's cluster are gone, the agent may move to a cluster that seems to
-    /// have replaced it. This field then holds the old cluster. If a server of the old cluster
-    /// comes back, the cluster was only down, and the agent returns to it.
+    /// The cluster that the agent belonged to before it switched to a replacement. If a server of
+    /// this cluster comes back, the cluster was only down, and the agent returns to it.
     earlier: Option<ClusterId>,
     /// The number of servers in the agent's cluster, including failed ones but not those that have
-    /// left gracefully. It is stored because, after a restart, gossip does not tell the agent about
-    /// servers that are down.
+    /// left gracefully. A replacement cluster must normally be this large. The number is capped at
+    /// three, because a cluster of three servers is unlikely to be an accident.
     ///
-    /// If all of those servers are gone, the agent may move to a different cluster, but normally
-    /// only to one with at least this many live servers. Otherwise, a single server that lost its
-    /// data and started a new cluster could attract the agent during a brief outage. The number is
-    /// capped at three, because a cluster of three servers is unlikely to be an accident.
+    /// It is stored because, after a restart, gossip does not tell the agent about servers that are
+    /// down.
     pub size: usize,
     /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,
@@ -73,9 +79,8 @@ impl OwnCluster {
         self.id
     }
 
-    /// Returns the agent's previous cluster, if the agent moved to its current one because all
-    /// servers of the previous cluster were gone. The agent remembers that cluster so that it can
-    /// return if those servers were only down for a while.
+    /// Returns the cluster that the agent belonged to before it switched to a replacement. The
+    /// agent returns to that cluster if its servers come back.
     pub fn earlier(&self) -> Option<ClusterId> {
         self.earlier
     }
@@ -138,14 +143,9 @@ impl OwnCluster {
         is_as_large.then_some(candidate)
     }
 
-    /// If all servers of the agent's cluster `own_id` have failed, the agent may move to a cluster
-    /// that has replaced it. This returns how many live servers the replacement must have. A
-    /// cluster that is smaller than the old one may just be one server that lost its data and
-    /// started anew.
-    ///
-    /// The old cluster's size is estimated from the failed servers that gossip still lists, and
-    /// from the size that the agent remembers. A server that announces no cluster id is assumed to
-    /// belong to the old cluster.
+    /// Returns how many live servers another cluster needs in order to replace the agent's cluster,
+    /// `own_id`. That is the size of the agent's cluster, estimated from gossip and from the
+    /// remembered size. A server that announces no cluster id is assumed to belong to it.
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
@@ -159,29 +159,23 @@ impl OwnCluster {
         }
     }
 
-    /// Makes this agent a member of the cluster `successor`, and switches to that cluster's
-    /// servers. This is done when all servers of the agent's own cluster are gone, and `successor`
-    /// has replaced them.
+    /// Switches the agent to the cluster `successor`, which has replaced its own, and to that
+    /// cluster's servers.
     fn replace(&mut self, successor: ClusterId, members: &Members, datacenter: &str) {
         let is_still_in_pool = |cluster| {
             pool_servers(members, datacenter)
                 .iter()
                 .any(|server| server.has_uuid_of(cluster))
         };
-        // The agent is moving to `successor` because the servers of its old cluster, `self.id`, are
-        // gone. Save the old cluster in `earlier`, so that the agent returns to it if those servers
-        // come back.
-        //
-        // If the agent has moved before, `earlier` is already set, and only one cluster can be
-        // remembered. Overwrite it only if gossip still lists a server of `self.id`, which suggests
-        // that `self.id` is the more likely one to come back.
+        // Only one cluster can be remembered for a later return. If the agent has switched before,
+        // overwrite that cluster only if gossip still lists a server of the current one, which is
+        // then more likely to come back.
         if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
         self.id = Some(successor);
-        // `size` remembers how many servers the agent's cluster has had, and does not drop when
-        // servers fail. The agent has just moved to `successor`, so reset the count, and let
-        // `update` count that cluster's servers.
+        // The remembered size does not drop when servers fail. Reset it, so that `update` counts
+        // only the servers of `successor`.
         self.size = 0;
         self.update(members, datacenter);
     }
@@ -200,14 +194,16 @@ impl OwnCluster {
             self.id = Some(earlier);
             self.earlier = None;
         }
-        self.id = self.id.and_then(|own_id| latest_identity(&servers, own_id));
+        self.id = self
+            .id
+            .and_then(|own_id| latest_cluster_id(&servers, own_id));
 
         // An agent without a cluster id adopts one from the gossip tags in the pool. Older versions
         // of Tribune do not announce their cluster id, so wait while such a server is alive: the
         // agent might adopt the wrong cluster.
         let has_live_old_server = servers
             .iter()
-            .any(|server| server.is_old && server.status == PoolStatus::Alive);
+            .any(|server| server.predates_cluster_tag && server.status == PoolStatus::Alive);
         if self.id.is_none() && !has_live_old_server && !self.is_joining {
             self.id = choose_cluster(members, datacenter);
         }
@@ -237,23 +233,19 @@ impl OwnCluster {
         };
     }
 
-    /// The gossip pool may contain servers of several clusters. Records which servers this agent
-    /// may use, and which it must avoid because they belong to a different cluster.
+    /// Records which servers this agent may use, and which it must avoid because they belong to a
+    /// different cluster.
     fn update_servers(&mut self, servers: &[PoolServer], has_live_old_server: bool) {
         let is_own = |server: &&PoolServer| match (self.id, server.tag) {
             // This server does not gossip a cluster id. Use it, since nothing shows that it belongs
             // to a different cluster.
             (_, ClusterTag::Unknown) => true,
-            // The agent has not chosen a cluster yet, and a live server runs an older version of
-            // Tribune, which announces no cluster id. The agent uses that old server. A server that
-            // does announce a cluster id might belong to a different cluster, and the agent has no
-            // way to check. Do not use such a server, or the agent's requests could be split
-            // between two clusters.
+            // The agent uses a live server that is too old to announce its cluster. A server that
+            // does announce one might belong to another cluster, so using it too could split the
+            // agent's requests between two clusters.
             (None, _) if has_live_old_server => false,
-            // The gossip pool may contain several clusters, and the agent has not decided yet which
-            // one it belongs to. While the agent is still joining the pool, it may have seen only
-            // the servers of a cluster that it will not choose. So until it has joined, use only
-            // servers that belong to no cluster yet.
+            // While the agent is still joining the pool, it may have seen only servers of a cluster
+            // that it will not choose. Until then, use only servers that belong to no cluster yet.
             (None, tag) => !self.is_joining || tag == ClusterTag::Empty,
             (Some(own_id), tag) => tag.cluster() == Some(own_id),
         };
@@ -282,7 +274,7 @@ impl OwnCluster {
 ///
 /// Returns `None` if the cluster is gone for good, because it stored nothing on disk and none of
 /// its servers is left.
-fn latest_identity(servers: &[PoolServer], own_id: ClusterId) -> Option<ClusterId> {
+fn latest_cluster_id(servers: &[PoolServer], own_id: ClusterId) -> Option<ClusterId> {
     let latest_announced = servers
         .iter()
         .filter_map(|server| server.tag.cluster())
@@ -295,9 +287,8 @@ fn latest_identity(servers: &[PoolServer], own_id: ClusterId) -> Option<ClusterI
     }
 }
 
-/// Chooses a cluster for an agent that does not belong to one yet. The gossip pool may contain
-/// several clusters, for example if one was started by mistake. This function collects the cluster
-/// tags of the datacenter's agents, and lets `choose` rank the clusters.
+/// Chooses a cluster for an agent that has none yet, from the gossip tags of the datacenter's
+/// agents.
 fn choose_cluster(members: &Members, datacenter: &str) -> Option<ClusterId> {
     let agents = members
         .values()
@@ -309,22 +300,15 @@ fn choose_cluster(members: &Members, datacenter: &str) -> Option<ClusterId> {
     choose(agents)
 }
 
-/// How long a client agent waits before it switches clusters, once its own servers are gone and
-/// `retry_join` has reached the servers of a different cluster. The delay is needed because its own
-/// servers may all be down for only a moment.
-const REPLACED_AFTER: Duration = Duration::from_secs(10);
-
 /// Decides when a client agent switches to a different cluster. That happens if all servers of its
 /// own cluster are gone and `retry_join` reaches the servers of another one, for example after an
 /// operator has rebuilt the cluster from scratch.
 #[derive(Debug, Default)]
 pub struct Replacement {
     /// The names of the agents that `retry_join` has reached since this agent last saw a live
-    /// server of its own cluster.
-    ///
-    /// This agent moves to another cluster only if one of that cluster's servers is in this set.
-    /// The operator has configured the `retry_join` addresses, so a server found there is probably
-    /// meant to replace the old servers.
+    /// server of its own cluster. A replacement cluster must have a server in this set. The
+    /// operator has configured those addresses, so a server found there is probably the intended
+    /// replacement.
     joined_names: BTreeSet<String>,
     /// The time at which the agent will switch to another cluster, because all servers of its
     /// current cluster are gone. The switch is cancelled if one of them comes back first.
@@ -333,24 +317,21 @@ pub struct Replacement {
 
 impl Replacement {
     /// Records that this agent has reached the agent `name` at one of its `retry_join` addresses.
-    /// If this agent's own servers are gone, it may move only to a cluster that it has reached in
-    /// this way.
     pub fn joined(&mut self, name: &str) {
         if self.joined_names.len() < JOINED_NAMES_MAX {
             self.joined_names.insert(name.to_owned());
         }
     }
 
-    /// If the agent is about to move to another cluster because its own servers are gone, returns
-    /// the time at which the move is due. The caller must call [`Replacement::update`] at that
-    /// time, as well as after each change in the gossip pool.
+    /// Returns the time at which a switch to another cluster is due, if one is pending. The caller
+    /// must call [`Replacement::update`] at that time, as well as after each change in the gossip
+    /// pool.
     pub fn next_deadline(&self) -> Option<Duration> {
         self.due_at
     }
 
     /// Processes a change in the gossip pool, or the passing of time. Returns true if the agent has
-    /// just switched clusters, because its own servers are gone and `retry_join` has reached the
-    /// servers of a different cluster.
+    /// just switched clusters.
     pub fn update(
         &mut self,
         now: Duration,
@@ -360,14 +341,8 @@ impl Replacement {
     ) -> bool {
         own_cluster.update(members, datacenter);
         let servers = pool_servers(members, datacenter);
-        // If the agent's cluster is gone, the agent may move to another one, but only if
-        // `retry_join` has led it to a server of that cluster. The operator has configured those
-        // addresses, so a cluster that answers there is probably the intended replacement.
-        // `joined_names` lists the servers that `retry_join` has contacted.
-        //
-        // Clear the list while the agent's own cluster has a live server. A contact made during
-        // that time may just have been with a new server that was about to join the agent's own
-        // cluster.
+        // While the agent's own cluster has a live server, forget which agents `retry_join` has
+        // reached. One of them may just have been a new server that was about to join that cluster.
         if own_cluster
             .id
             .is_some_and(|id| has_live_server(&servers, id))
@@ -396,10 +371,6 @@ impl Replacement {
     }
 }
 
-/// The maximum size of `Replacement::joined_names`, the set of agents that were reached through
-/// `retry_join`.
-const JOINED_NAMES_MAX: usize = 64;
-
 /// A server in the pool.
 struct PoolServer {
     name: String,
@@ -410,7 +381,7 @@ struct PoolServer {
     /// True if the server runs a version of Tribune that is too old to gossip its cluster id. The
     /// field `tag` is not enough to tell, because it is also `ClusterTag::Unknown` for a newer
     /// server whose cluster is still forming.
-    is_old: bool,
+    predates_cluster_tag: bool,
 }
 
 impl PoolServer {
@@ -423,14 +394,15 @@ impl PoolServer {
         let tag = ClusterTag::of(member);
         let status = status(member);
         let disk = DiskHealth::of(member);
-        let is_old = tag == ClusterTag::Unknown && member.tags.get(PORT_VERSION).is_none();
+        let predates_cluster_tag =
+            tag == ClusterTag::Unknown && member.tags.get(PORT_VERSION).is_none();
         Some(PoolServer {
             name,
             address,
             status,
             tag,
             disk,
-            is_old,
+            predates_cluster_tag,
         })
     }
 

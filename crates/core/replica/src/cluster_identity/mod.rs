@@ -25,10 +25,8 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// The gossip tag in which an agent announces its cluster.
 pub const CLUSTER: &str = "cluster";
 
-/// A cluster with at least this many servers is assumed not to have been started by mistake. This
-/// matters when a new agent finds several clusters in the gossip pool and must pick one. The agent
-/// avoids a newly started cluster, which might be an accident, unless that cluster has this many
-/// servers.
+/// A cluster with at least this many servers is assumed not to have been started by mistake, even
+/// if it is new.
 const SERVERS_USUAL: usize = 3;
 
 /// What an agent announces about its cluster in the [`CLUSTER`] tag.
@@ -44,11 +42,8 @@ pub enum ClusterTag {
     /// servers find an established cluster in the pool, they may still delete their own Raft state
     /// and join that cluster instead.
     New(ClusterId),
-    /// The agent belongs to this cluster, and the cluster is there to stay.
-    ///
-    /// A server that has started a cluster by mistake discards it when it finds the existing one.
-    /// This variant says that this can no longer happen, for example because the cluster has user
-    /// data or is more than a few minutes old.
+    /// The agent belongs to an established cluster, which its servers will not discard to join
+    /// another. For example, the cluster has user data or is more than a few minutes old.
     Of(ClusterId),
 }
 
@@ -67,9 +62,8 @@ pub struct ClusterId {
 
 /// The value of the `cluster` gossip tag on a server that has not joined or started a cluster yet.
 const EMPTY: &str = "none";
-/// A word in the `cluster` gossip tag. It marks a cluster that is only a few minutes old and has no
-/// user data. Such a cluster may have been started by mistake, so other agents prefer to join an
-/// older one.
+/// The word in the gossip tag that marks a cluster which is only a few minutes old and has no user
+/// data.
 const NEW: &str = "new";
 /// The word in the gossip tag that marks a cluster which exists only in memory.
 const TEMPORARY: &str = "dev";
@@ -162,9 +156,8 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     let [own_name, other_name] = names;
     let own_cluster = ClusterTag::of(members.get(own_name)?).cluster()?;
     let other_cluster = ClusterTag::of(members.get(other_name)?).cluster()?;
-    // Compare only the clusters' UUIDs. Ignore `recoveries`, which counts how often an operator has
-    // rebuilt the cluster from the data of one surviving server. An agent with a lower count has
-    // only missed such a recovery, and does not belong to an unrelated cluster.
+    // Compare only the UUIDs. An agent with a lower count of `recoveries` has only missed a
+    // recovery, and does not belong to an unrelated cluster.
     if own_cluster.id == other_cluster.id
         || will_join(members, own_cluster, other_cluster)
         || will_join(members, other_cluster, own_cluster)
@@ -174,28 +167,21 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     Some([own_cluster, other_cluster])
 }
 
-/// The gossip pool contains two clusters, `cluster` and `other`. Returns true if the agents of
-/// `cluster` are expected to move to `other` automatically, so that no operator needs to step in.
-/// That can happen if `cluster` has no live server left, or if it is a new, empty cluster with a
-/// single server.
+/// True if the agents of `cluster` are expected to move to the cluster `other` without an
+/// operator's help.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
-        // Return true, because the agents of `cluster` should move to the cluster `other` without
-        // an operator's help. They have no live server left, and client agents in that situation
-        // can switch to a replacement cluster by themselves.
+        // Client agents without a live server can switch to a replacement cluster by themselves.
         [] => true,
-        // `cluster` has a single live server, is only minutes old, and has no user data, so it was
-        // probably started by mistake. That server will discard it and join `other`, provided that
-        // `other` is permanent and stored on disk. A server in dev mode (`is_temporary`) never does
-        // this.
+        // The only live server of a new, empty cluster discards it to join an established one that
+        // is stored on disk. A server in dev mode (`is_temporary`) never does this.
         [ClusterTag::New(only)] if !only.is_temporary => is_established_on_disk(members, other),
         _ => false,
     }
 }
 
-/// True if a live server of `cluster` reports that the cluster stores its data on disk, and that it
-/// has user data or is more than a few minutes old. The servers of such a cluster never discard it
-/// to join another one.
+/// True if a live server reports that `cluster` is stored on disk, and will not be discarded to
+/// join another one.
 fn is_established_on_disk(members: &Members, cluster: ClusterId) -> bool {
     live_server_tags(members, cluster)
         .iter()
@@ -212,12 +198,7 @@ fn live_server_tags(members: &Members, cluster: ClusterId) -> Vec<ClusterTag> {
         .collect()
 }
 
-/// Chooses a cluster for an agent that has none yet. The gossip pool may contain several clusters,
-/// for example if one was started by mistake.
-///
-/// A cluster that is stored on disk is preferred to one in dev mode, and a cluster that is likely
-/// to last is preferred to one that has only just started. Among equals, the cluster with the most
-/// agents wins.
+/// Chooses the highest-ranking cluster in the gossip pool, for an agent that has none yet.
 ///
 /// For each agent, `pool` yields the cluster that the agent announces by gossip, together with its
 /// status if the agent is a server.
@@ -241,35 +222,33 @@ pub(crate) fn choose(
     let (cluster, _) = tallies
         .into_iter()
         .filter(|(_, tally)| tally.servers > 0)
-        .max_by_key(|(cluster, tally)| {
-            // Rank the clusters that an agent could join, so that it avoids one that may soon
-            // disappear. A cluster that keeps its data only in memory ranks lowest. A new, empty
-            // cluster may be abandoned by its servers if they find an existing one. So next, prefer
-            // a cluster that is past that stage, or that has too many servers to be an accident
-            // (`will_last`).
-            //
-            // Only then does the number of agents count. The cluster id breaks any remaining tie,
-            // so that all agents choose the same cluster.
-            let will_last = tally.is_established || tally.servers >= SERVERS_USUAL;
-            (
-                !cluster.is_temporary,
-                will_last,
-                tally.agents,
-                cluster.recoveries,
-                tally.has_live_server,
-                cluster.id,
-            )
-        })?;
+        .max_by_key(|(cluster, tally)| rank(*cluster, tally))?;
     Some(cluster)
+}
+
+/// Returns the key by which clusters are ranked, most important part first. The highest key wins.
+///
+/// A cluster that may soon disappear ranks low, however many agents it has. The cluster id breaks
+/// any remaining tie, so that all agents choose the same cluster.
+fn rank(cluster: ClusterId, tally: &ClusterTally) -> (bool, bool, usize, u32, bool, Uuid) {
+    let is_on_disk = !cluster.is_temporary;
+    let will_last = tally.is_established || tally.servers >= SERVERS_USUAL;
+    (
+        is_on_disk,
+        will_last,
+        tally.agents,
+        cluster.recoveries,
+        tally.has_live_server,
+        cluster.id,
+    )
 }
 
 /// What the gossip pool shows of one cluster.
 #[derive(Default)]
 struct ClusterTally {
     servers: usize,
-    /// True if one of the cluster's servers reports that it will not abandon the cluster to join
-    /// another one. That is so once the cluster has user data or is more than a few minutes old.
-    /// Agents prefer to join such a cluster.
+    /// True if one of the cluster's servers reports that it will not discard the cluster to join
+    /// another one.
     is_established: bool,
     has_live_server: bool,
     /// The number of agents, including the servers.

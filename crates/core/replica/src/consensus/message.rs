@@ -236,8 +236,7 @@ impl RaftMessage {
 /// was really lost can be sent again after that.
 #[derive(Debug, Default)]
 pub(super) struct SentEntries {
-    /// The Raft append messages that this leader has sent since the last tick. They are remembered
-    /// so that duplicates can be dropped.
+    /// The appends that this leader has sent since the last tick.
     appends: BTreeSet<AppendKey>,
     /// The term and index that this follower last acknowledged. They are used to drop the duplicate
     /// acknowledgement that Raft produces each time the leader announces a commit.
@@ -255,23 +254,25 @@ struct AppendKey {
 }
 
 impl SentEntries {
-    /// Forgets which appends and acknowledgements were sent. Call this at each tick.
-    ///
-    /// The `raft` crate can produce the same message many times in a row, and `without_repeated`
-    /// drops the repeats to save traffic. Forgetting the sent messages lets a real retransmission
-    /// through, in case the first message was lost.
+    /// Forgets which appends and acknowledgements were sent. Call this at each tick, so that a
+    /// message that was really lost can be sent again.
     pub fn tick(&mut self) {
         *self = SentEntries::default();
     }
 
-    /// Removes the messages that repeat others. Among equal appends the last one is kept, because
-    /// it carries the newest commit index.
+    /// Removes the appends and acknowledgements that repeat others.
     pub fn without_repeated(&mut self, mut messages: Vec<ServerMessage>) -> Vec<ServerMessage> {
         if !messages.iter().any(is_about_entries) {
             return messages;
         }
         messages.retain(|message| !self.repeats_acknowledgement(message));
+        self.drop_repeated_appends(&mut messages);
+        messages
+    }
 
+    /// Removes the appends that occur again in `messages` or were already sent since the last tick,
+    /// and remembers the remaining ones.
+    fn drop_repeated_appends(&mut self, messages: &mut Vec<ServerMessage>) {
         let mut seen_in_this_call = BTreeSet::new();
         // If several appends carry the same entries, keep only the last, because it has the newest
         // commit index. To find the last one first, go through the messages backwards.
@@ -292,16 +293,13 @@ impl SentEntries {
         });
         messages.reverse();
 
-        // Remember the appends that this leader is about to send. If Raft produces them again
-        // before the next tick, they will be dropped as duplicates. Do not remember appends without
-        // entries, because Raft uses those to announce a new commit index, and each of them must be
-        // sent.
+        // Do not remember appends without entries. Raft uses those to announce a new commit index,
+        // so each of them must be sent.
         self.appends.extend(
             seen_in_this_call
                 .into_iter()
                 .filter(|append| append.entry_count > 0),
         );
-        messages
     }
 
     /// True if `message` is an acknowledgement that this follower has just sent to the leader

@@ -98,11 +98,8 @@ pub(crate) struct Consensus {
     durable_term: u64,
     /// The term in the batch that the disk is writing.
     in_flight_term: u64,
-    /// The next batch to write to the disk.
-    ///
-    /// Setting the batch's `hard_state` to `Some` forces a write even if there are no new entries.
-    /// The value itself is not used: just before the write, `start_batch` replaces it with the
-    /// newest term, vote and commit index.
+    /// The next batch to write to the disk. Any `hard_state` in it forces a write even without new
+    /// entries; `start_batch` replaces the value with the newest one.
     pending: Batch,
     /// The number of the last `Ready` in the `pending` batch.
     pending_number: u64,
@@ -110,9 +107,7 @@ pub(crate) struct Consensus {
     /// idle. When the write finishes, `persisted` reports this number to the `raft` crate as
     /// durable.
     in_flight_number: Option<u64>,
-    /// The size of the log entries that are not on the disk yet. They are counted in three groups:
-    /// entries that were just proposed to Raft, entries that wait for the next disk write, and
-    /// entries that the disk is writing now.
+    /// The size of the log entries that are not on the disk yet.
     unsynced: UnsyncedBytes,
     ticks: u32,
     /// The number of ticks since the disk began to write the current batch.
@@ -138,7 +133,7 @@ impl Consensus {
             ..raft::Config::default()
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let node = RawNode::new(&config, tail, &logger).map_err(failed)?;
+        let node = RawNode::new(&config, tail, &logger).map_err(consensus_error)?;
         Ok(Consensus {
             node,
             entropy: start.entropy,
@@ -163,7 +158,7 @@ impl Consensus {
     /// Fails if the `raft` crate refuses to start the election.
     pub fn begin(&mut self) -> Result<(), Fatal> {
         if self.members().only() == Some(self.node.raft.id) {
-            self.node.campaign().map_err(failed)?;
+            self.node.campaign().map_err(consensus_error)?;
         }
         Ok(())
     }
@@ -180,7 +175,7 @@ impl Consensus {
         self.node.raft.state == StateRole::Candidate
     }
 
-    /// The id of the leader, or 0 if none is known.
+    /// The id of the leader, or `NO_LEADER` if none is known.
     pub fn leader(&self) -> u64 {
         self.node.raft.leader_id
     }
@@ -220,7 +215,10 @@ impl Consensus {
         change
             .merge_from_bytes(data)
             .map_err(|error| Fatal::Consensus(error.to_string()))?;
-        let state = self.node.apply_conf_change(&change).map_err(failed)?;
+        let state = self
+            .node
+            .apply_conf_change(&change)
+            .map_err(consensus_error)?;
         self.node.mut_store().members = Members::from(&state);
         Ok(())
     }
@@ -233,6 +231,21 @@ impl Consensus {
     pub fn tick(&mut self) {
         self.sent_entries.tick();
         self.node.tick();
+        self.tick_election();
+
+        self.ticks += 1;
+        self.writing_ticks = if self.is_writing() {
+            self.writing_ticks + 1
+        } else {
+            0
+        };
+        if self.is_elected() {
+            self.tick_snapshot_offers();
+        }
+    }
+
+    /// Starts an election if this server's election timeout is over.
+    fn tick_election(&mut self) {
         if self.is_writing() && self.leader() == NO_LEADER {
             // Vote requests and votes are sent only once the disk write has finished. Hold the
             // election timer until then, or an election could time out before they are sent.
@@ -245,16 +258,6 @@ impl Consensus {
             self.node.raft.election_elapsed = 0;
             // The `raft` crate refuses to campaign while a membership change is not yet applied.
             let _ = self.node.campaign();
-        }
-
-        self.ticks += 1;
-        self.writing_ticks = if self.is_writing() {
-            self.writing_ticks + 1
-        } else {
-            0
-        };
-        if self.is_elected() {
-            self.tick_snapshot_offers();
         }
     }
 
@@ -386,9 +389,8 @@ impl Consensus {
             entries: Vec::new(),
             entropy: fork_entropy(&mut self.entropy),
         })?;
-        // `next` is a fresh Raft instance that replaces the current one, and it starts without a
-        // known leader. Tell it who the leader is. Otherwise it could vote for another server at
-        // once, while the leader still relies on its lease.
+        // The fresh Raft instance must know the leader. Otherwise it could vote for another server
+        // at once, while the leader still relies on its lease.
         next.node.raft.leader_id = self.leader();
         next.durable_term = self.durable_term;
         *self = next;
@@ -500,7 +502,10 @@ impl Consensus {
     /// waiting for that.
     fn set_persisted(&mut self, number: u64) {
         self.node.on_persist_ready(number);
-        while let Some((_, message)) = self.after_sync.pop_front_if(|(batch, _)| *batch <= number) {
+        while let Some((_, message)) = self
+            .after_sync
+            .pop_front_if(|(ready_number, _)| *ready_number <= number)
+        {
             self.outgoing.push(message);
         }
     }
@@ -544,10 +549,8 @@ impl Consensus {
             if !self.pending.is_empty() {
                 output.append = Some(self.start_batch());
             } else if self.pending_number > 0 {
-                // The disk is idle and nothing is waiting to be written, so everything that Raft
-                // has asked us to store is durable. A `Ready` that needed no write must still be
-                // reported as persisted, and no disk write will finish to do that. So report it
-                // here.
+                // A `Ready` that needed no disk write must still be reported as persisted. The disk
+                // is idle and nothing is pending, so report it here.
                 self.set_persisted(self.pending_number);
             }
         }
@@ -614,7 +617,7 @@ impl Consensus {
     /// Adds new entries to the next batch for the disk, and to the end of the log in memory.
     fn add_to_pending(&mut self, entries: Vec<Entry>) {
         if let Some(first) = entries.first() {
-            self.cut_pending(first.get_index());
+            self.truncate_pending(first.get_index());
         }
         for entry in &entries {
             self.unsynced.pending_bytes += entry.data.len();
@@ -627,20 +630,17 @@ impl Consensus {
     fn start_batch(&mut self) -> Batch {
         self.unsynced.in_flight_bytes = std::mem::take(&mut self.unsynced.pending_bytes);
         let mut batch = std::mem::take(&mut self.pending);
-        // Write the newest term, vote and commit index with this batch. Despite its name,
-        // `durable_hard_state` does not return what is already on the disk. It returns the current
-        // values, converted to the disk's format.
+        // `durable_hard_state` returns the newest term, vote and commit index in the disk's format,
+        // not the values that are already on the disk.
         batch.hard_state = Some(self.node.store().durable_hard_state());
         self.in_flight_number = Some(self.pending_number);
         self.in_flight_term = self.node.store().hard_state.get_term();
         batch
     }
 
-    /// True if `message` may be sent without waiting for the disk. A follower's messages normally
-    /// wait until its pending writes are durable. That is not needed for a message that says
-    /// nothing about the log, such as a heartbeat response, provided that its term is durable. If
-    /// heartbeat responses waited for a slow disk, the leader would think that the follower had
-    /// failed.
+    /// True if `message` may be sent without waiting for the disk, because it says nothing about
+    /// the log and its term is durable. If heartbeat responses waited for a slow disk, the leader
+    /// would think that the follower had failed.
     fn may_leave_now(&self, message: &ServerMessage) -> bool {
         let MessageBody::Raft(raft) = &message.body else {
             return false;
@@ -650,7 +650,7 @@ impl Consensus {
 
     /// Removes the entries from index `first` onwards from the next batch, because a new leader
     /// has replaced them.
-    fn cut_pending(&mut self, first: u64) {
+    fn truncate_pending(&mut self, first: u64) {
         while let Some(entry) = self.pending.entries.pop_if(|entry| entry.index >= first) {
             self.unsynced.pending_bytes -= entry.data.len();
         }
@@ -668,7 +668,7 @@ impl Consensus {
     }
 }
 
-fn failed(error: raft::Error) -> Fatal {
+fn consensus_error(error: raft::Error) -> Fatal {
     Fatal::Consensus(error.to_string())
 }
 

@@ -21,22 +21,16 @@ use crate::request_types::{ClusterError, RequestId};
 /// again, because the network may have lost a message.
 const RESEND_AFTER: Duration = Duration::from_millis(500);
 
-/// How long a consistent read waits for this server to apply the latest committed entries. After
-/// this time, the server forwards the read to the leader, but keeps waiting for its own state too,
-/// and uses whichever answer is ready first. A server that keeps up needs only a few milliseconds.
+/// How long a consistent read waits for this server to apply the latest committed entries, before
+/// it is also forwarded to the leader. A server that keeps up needs only a few milliseconds.
 const OWN_STATE_WAIT: Duration = Duration::from_millis(250);
 
-/// A server that lags behind forwards consistent reads to the leader. If the leader does not answer
-/// within this time, the server forwards the read again.
-///
-/// The deadline of a read is also extended by up to this much, so that the leader has time to
-/// answer before the read fails.
+/// How long the leader has to answer a forwarded read before it is forwarded again. The deadline of
+/// a read is also extended by up to this much, so that the leader has time to answer.
 const QUERY_WAIT: Duration = Duration::from_secs(2);
 
-/// A server keeps the encoded query of each waiting consistent read. If the server turns out to lag
-/// behind, it forwards the query to the leader, whose state is up to date. This limits the total
-/// size of the kept queries. A read whose query does not fit has to wait until this server has
-/// caught up.
+/// The maximum total size of the queries that waiting reads keep for forwarding to the leader. A
+/// read whose query does not fit has to wait until this server has caught up.
 const QUERIES_BYTES_MAX: usize = 16 << 20;
 
 /// The reads that wait for a quorum to confirm the leader, or for the state to catch up.
@@ -52,7 +46,7 @@ pub(crate) struct Reads {
     unconfirmed: BTreeMap<u64, ReadBatch>,
     /// The confirmed reads. Each key starts with the log index that must be applied before the
     /// answer, so the first entry is the first to become ready.
-    confirmed: BTreeMap<(u64, RequestId), PendingRead>,
+    confirmed: BTreeMap<(u64, RequestId), CatchingUpRead>,
     /// The total size of the queries in `new`, `unconfirmed` and `confirmed`.
     queries_bytes: usize,
 }
@@ -71,30 +65,27 @@ struct UnconfirmedRead {
     query: Bytes,
 }
 
-/// A consistent read for which Raft has already determined the log index that the answer must
-/// include. The read waits until this server has applied that index. If that takes too long, the
-/// read is forwarded to the leader, which answers it from its own state.
+/// A read for which Raft has confirmed the leader. It waits until this server has applied the
+/// entries that were committed at that time, or until the leader answers it.
 #[derive(Debug)]
-struct PendingRead {
+struct CatchingUpRead {
     /// The encoded query, which is forwarded to the leader if this server is too far behind to
     /// answer it. If this is empty, for example because there was no room to keep the query, the
     /// read is not forwarded.
     query: Bytes,
     /// The time at which the query is next sent to the leader.
-    ask_at: Duration,
+    forward_at: Duration,
     deadline: Duration,
 }
 
 impl Reads {
-    /// Reads are confirmed in batches, with one numbered read index request for each batch. Pass a
-    /// `random` value, from which the numbers are derived. They must differ from those used before
-    /// a restart, because answers to the old requests may still arrive.
+    /// Creates an empty set of reads. `random` distinguishes this server's requests from those that
+    /// it sent before a restart, whose answers may still arrive.
     pub fn new(random: u64) -> Reads {
         Reads {
             process: random,
-            // Read index requests are numbered upwards from a random value, so that a late answer
-            // to a request from before a restart matches no new one. Halve the value, so that the
-            // numbers have room to grow without overflowing.
+            // Halve the random value, so that the batch numbers have room to grow without
+            // overflowing.
             last_batch_number: random / 2,
             ..Reads::default()
         }
@@ -103,10 +94,7 @@ impl Reads {
     /// Adds a read that waits for the quorum until `deadline`.
     pub fn add(&mut self, request: RequestId, query: Bytes, deadline: Duration) {
         let fits = self.queries_bytes + query.len() <= QUERIES_BYTES_MAX;
-        // While the read waits for this server's state to be current, store its encoded query, so
-        // that the leader can answer it if this server turns out to be far behind. If the stored
-        // queries already use too much memory, store an empty query instead. The read is then never
-        // forwarded, and has to wait until this server has caught up.
+        // A read with an empty query is not forwarded to the leader.
         let query = if fits { query } else { Bytes::new() };
         self.queries_bytes += query.len();
         self.new.push(UnconfirmedRead {
@@ -154,7 +142,7 @@ impl Reads {
     /// `is_stuck` is true if this server cannot apply entries because of a disk problem. Waiting is
     /// then pointless, so the reads are forwarded at once.
     pub fn confirm(&mut self, now: Duration, number: u64, committed: u64, is_stuck: bool) {
-        let ask_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
+        let forward_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
         let Some(batch) = self.unconfirmed.remove(&number) else {
             return;
         };
@@ -167,9 +155,9 @@ impl Reads {
             let deadline = deadline.max(now + QUERY_WAIT);
             self.confirmed.insert(
                 (committed, request),
-                PendingRead {
+                CatchingUpRead {
                     query,
-                    ask_at,
+                    forward_at,
                     deadline,
                 },
             );
@@ -199,16 +187,15 @@ impl Reads {
         let remaining_ms = u64::try_from(QUERY_WAIT.as_millis()).unwrap_or(u64::MAX);
         let mut requests = Vec::new();
         for ((needed_index, request), read) in &mut self.confirmed {
-            let may_send = !read.query.is_empty();
-            if read.ask_at > now || !may_send {
+            let has_query = !read.query.is_empty();
+            if read.forward_at > now || !has_query {
                 continue;
             }
-            read.ask_at = now + QUERY_WAIT;
+            read.forward_at = now + QUERY_WAIT;
             requests.push(QueryRequest {
                 process: self.process,
-                // This server is too far behind to answer a client's read, so it forwards the read
-                // to the leader. Send the read's id along. The leader copies it into its response,
-                // which lets `receive` find the waiting read.
+                // The leader copies the read's id into its response, which lets `receive` find the
+                // waiting read.
                 number: request.0,
                 at: *needed_index,
                 remaining_ms,

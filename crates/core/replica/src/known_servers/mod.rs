@@ -29,8 +29,7 @@ use crate::processes::Processes;
 /// A server counts as gone if no message from it has arrived for this long.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);
 
-/// Servers that want to take part in a cluster introduce themselves with a `Hello` message. This is
-/// the maximum number of accepted servers, and also of refused servers, that this server keeps
+/// The maximum number of accepted servers, and also of refused servers, that this server keeps
 /// track of.
 const OTHERS_MAX: usize = 64;
 
@@ -46,18 +45,14 @@ pub(crate) struct Membership {
     /// The message in which this server describes itself to other servers. `None` in tests whose
     /// list of members is fixed.
     own_hello: Option<Hello>,
-    /// The `Hello` messages (self-descriptions) that were recently received from servers that may
-    /// take part in this cluster, by Raft id. From these messages, this server learns the addresses
-    /// of the other servers, and which of them want to be added to the cluster.
+    /// The recent `Hello` messages of servers that may take part in this cluster, by Raft id. They
+    /// show the addresses of those servers, and which of them want to be added.
     others: SortedMap<u64, Introduction>,
     /// The servers that were recently not allowed to join the cluster.
     pub refused: RefusedServers,
-    /// The last `Hello` message (self-description) received from each server. Unlike `others`, this
-    /// never expires, and includes servers that were not allowed to join.
-    ///
-    /// A `Hello` names its sender's cluster. This server uses that to recognize servers of other
-    /// clusters, and to ignore their Raft messages. A `Hello` that a third server has relayed is
-    /// not stored here.
+    /// The last `Hello` message that each server has sent directly, used to recognize servers of
+    /// other clusters and ignore their Raft messages. Unlike `others`, this never expires, and
+    /// includes servers that were not allowed to join.
     pub met: MetServers,
     /// Tracks which process may send messages under each Raft id. Two processes use the same id if
     /// a data directory was copied.
@@ -157,7 +152,7 @@ impl Membership {
     /// Looks for a working cluster that has formed without this server, so that this server can
     /// give up its own attempt to form one and join that cluster instead.
     ///
-    /// Returns the `Hello` message (self-description) of one of that cluster's members. The member
+    /// Returns the `Hello` message of one of that cluster's members. The member
     /// must have the same `bootstrap_expect` as this server, which suggests that they were meant to
     /// form a cluster together.
     pub fn formed_elsewhere(&self) -> Option<&Hello> {
@@ -197,9 +192,6 @@ impl Membership {
     /// never be corrected. Learners are not consulted, because they may have joined another
     /// cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        // This server's state has no cluster id yet, so take the id that the leader has announced.
-        // If the leader has announced none, keep the id that this server has announced so far, if
-        // any.
         let presumed_cluster = self.announced_cluster(leader).or(self.own_cluster())?;
         if self.is_alive(leader, now) {
             return Some(presumed_cluster);
@@ -216,10 +208,6 @@ impl Membership {
             .others
             .get(&new)
             .map_or(Duration::ZERO, |other| other.first_received_at);
-        // `member` is an existing server, and `new` is a joining server with the same name, address
-        // or node id. They are separate processes if `member` was still sending messages
-        // `BOTH_RUN_AFTER` after `new` first appeared.
-        //
         // If no message from `member` was ever received, assume that it is running. It may be this
         // very server, which sends no messages to itself.
         self.heard_at(member)
@@ -240,9 +228,7 @@ impl Membership {
     /// cluster.
     pub fn accept(&mut self, hello: Hello, now: Duration) {
         let id = hello.server.raft_id;
-        // `hello` is a message in which a server introduces itself. Store it only if it describes a
-        // server other than this one. `own_hello` is `None` only in tests with a fixed list of
-        // members, which have no use for introductions.
+        // Tests with a fixed list of members have no `own_hello`, and store no introductions.
         let is_other_server = self
             .own_hello
             .as_ref()
@@ -277,14 +263,7 @@ impl Membership {
         self.expire(now, view, members);
 
         let own_hello = self.own_hello.as_mut()?;
-        // The servers that could start a cluster together: this one, and the others that have no
-        // cluster and expect the same number of servers.
-        let mut candidates = vec![own_hello.server.raft_id];
-        for (id, Introduction { hello, .. }) in &self.others {
-            if !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect {
-                candidates.push(*id);
-            }
-        }
+        let candidates = bootstrap_candidates(own_hello, &self.others);
         let system = view.system();
         let cluster_id = if system.cluster_id.is_nil() {
             wanted.id.unwrap_or_default()
@@ -300,24 +279,21 @@ impl Membership {
             && candidates
                 .iter()
                 .all(|id| own_hello.candidates.contains(id));
-        // Check whether this server's description of itself (`own_hello`) has changed. Compare
-        // every field that is assigned below. Otherwise, a change to only that field would hit the
-        // early return, and other servers would not learn of it.
+        // Compare every field of `own_hello` that is assigned below, or other servers would not
+        // learn of a change to that field alone.
         let is_unchanged = own_hello.cluster_id == cluster_id
             && own_hello.recoveries == system.recoveries
             && own_hello.has_leader == has_leader
             && own_hello.is_member == is_member
             && has_same_candidates;
-        // Return `None` if there is nothing new to send. Even if this server's `Hello` message has
-        // not changed, it must be returned if it has never been passed to the network layer
-        // (`is_introduced` is false).
+        // An unchanged `Hello` must still be returned if it has not been passed to the network
+        // layer yet.
         if is_unchanged && self.published.is_introduced {
             return None;
         }
 
-        // A `Hello` message introduces this server to other servers, and lets a leader add it as a
-        // member. Do not send one while this server is still joining the gossip pool. It does not
-        // know yet which clusters exist, so the wrong cluster could add it.
+        // Send no `Hello` while this server is still joining the gossip pool. It does not know yet
+        // which clusters exist, so the wrong cluster could add it as a member.
         self.published.is_introduced = !wanted.is_joining;
         own_hello.cluster_id = cluster_id;
         own_hello.recoveries = system.recoveries.clone();
@@ -335,9 +311,9 @@ impl Membership {
     fn expire(&mut self, now: Duration, view: &View, members: &Members) {
         // Keep the `Hello` message of a member whose address has changed. It is the only source of
         // the new address until that address is written to the replicated state.
-        self.others.retain(|id, peer| {
-            now < peer.received_at + GONE_AFTER
-                || is_newer_than_state(*id, &peer.hello, view, members)
+        self.others.retain(|id, other| {
+            now < other.received_at + GONE_AFTER
+                || is_newer_than_state(*id, &other.hello, view, members)
         });
         self.refused.expire(now);
 
@@ -394,7 +370,7 @@ impl Membership {
 
     /// Returns the `Hello` messages in which other servers have recently described themselves.
     pub fn introduced(&self) -> impl Iterator<Item = &Hello> + Clone {
-        self.others.values().map(|peer| &peer.hello)
+        self.others.values().map(|other| &other.hello)
     }
 
     /// Returns the recent `Hello` messages of the servers that are not members of the cluster yet.
@@ -477,8 +453,21 @@ impl Membership {
             .as_ref()
             .is_some_and(|hello| !hello.has_leader);
         let silent_periods = silence.as_millis() / GONE_AFTER.as_millis();
-        has_no_leader && silent_periods % 2 == 1
+        let is_stored_address_turn = silent_periods % 2 == 1;
+        has_no_leader && is_stored_address_turn
     }
+}
+
+/// Returns the Raft ids of the servers that could start a cluster together: this one, and the
+/// others that have no cluster and expect the same number of servers.
+fn bootstrap_candidates(own_hello: &Hello, others: &SortedMap<u64, Introduction>) -> Vec<u64> {
+    let mut candidates = vec![own_hello.server.raft_id];
+    for (id, Introduction { hello, .. }) in others {
+        if !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect {
+            candidates.push(*id);
+        }
+    }
+    candidates
 }
 
 /// True if the `Hello` message of a member has newer details, such as an address, than the

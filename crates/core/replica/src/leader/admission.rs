@@ -48,7 +48,7 @@ pub(crate) struct AdmissionContext<'a> {
 impl AdmissionContext<'_> {
     /// Returns an error if a client's write must be refused because the cluster is in standby.
     /// Standby is a read-only mode, which is used during a migration from Consul, for example.
-    fn refuses_in_standby(&self, write: &PendingWrite) -> Option<ClusterError> {
+    fn standby_error(&self, write: &PendingWrite) -> Option<ClusterError> {
         let is_leaders_own = write.requester.is_none();
         if is_leaders_own
             || self.policy.accepts_writes()
@@ -56,9 +56,8 @@ impl AdmissionContext<'_> {
         {
             return None;
         }
-        // The write is refused because the cluster is in standby, a read-only mode. Older versions
-        // of Tribune cannot decode `ClusterError::Standby`, so return `NoLeader` instead until all
-        // servers have been upgraded.
+        // Older versions of Tribune cannot decode `ClusterError::Standby`, so return `NoLeader`
+        // until all servers have been upgraded.
         let all_know_standby =
             self.leader_state.next_level(self.apply.view()) >= level::LEVEL_STANDBY;
         if all_know_standby {
@@ -79,7 +78,7 @@ impl AdmissionContext<'_> {
                 leave::answer(self.members, &self.leader_state.running, *raft_id, *reason)
             }
             Command::Kv(KvCommand::Lock(set, session))
-                if self.refuses_lock(&set.key, session).is_some() =>
+                if self.lock_refusal(&set.key, session).is_some() =>
             {
                 let is_acquired = false;
                 Some(Outcome::Flag(is_acquired))
@@ -92,7 +91,7 @@ impl AdmissionContext<'_> {
     /// because the key has a running lock delay. The leader checks this before the write enters the
     /// log. The check cannot wait until the entry is applied, because it depends on a clock, and
     /// servers could then reach different results.
-    fn refuses_lock(&self, key: &Key, session: &str) -> Option<String> {
+    fn lock_refusal(&self, key: &Key, session: &str) -> Option<String> {
         if self.apply.lock_delays.contains(self.now, key) {
             return Some(lock_delay_text(key));
         }
@@ -137,15 +136,12 @@ impl Admission {
         // Check whether the cluster accepts writes before checking the token. A new cluster that
         // waits for a backup to be restored knows no client's token yet, and would give a
         // misleading ACL error.
-        if let Some(error) = leader.refuses_in_standby(&write) {
+        if let Some(error) = leader.standby_error(&write) {
             return AdmissionResult::Failed(error);
         }
 
         let author = match self.authorize(leader.apply.view(), &write) {
             Err(denial) => return AdmissionResult::Failed(denial.into()),
-            // The permission check has produced the client's answer, so the write needs no log
-            // entry. For example, the write is a transaction, and the answer lists the operations
-            // that were denied.
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
             // The log entry records who made the write, by the accessor id of the caller's ACL
             // token. No author is recorded if the caller is a server, or if ACLs are disabled.
@@ -164,9 +160,6 @@ impl Admission {
             return AdmissionResult::Answer(outcome);
         }
 
-        // Give new sessions and service instances their random ids. For a transaction, `add_ids`
-        // also checks each attempt to lock a key. If the lock must be refused, for example during a
-        // lock delay, it replaces that operation with `TxnOp::Refused`.
         self.add_ids(leader, &mut command);
         // A write can carry a note with the client's address and the reason for the change. Drop
         // the note if the cluster still uses an older log format that cannot store it.
@@ -210,12 +203,9 @@ impl Admission {
         acl::admit(view, &permissions, &write.command).map(|outcome| (permissions, outcome))
     }
 
-    /// Gives new sessions and service instances random UUIDs. The leader must choose them before
-    /// `command` enters the log, so that all servers store the same values.
-    ///
-    /// While it goes through the operations of a transaction, this method also enforces lock
-    /// delays, which only the leader can check. An attempt to lock a key that must stay unlocked is
-    /// replaced by `TxnOp::Refused`.
+    /// Gives new sessions and service instances random UUIDs, so that all servers store the same
+    /// values. In a transaction, also replaces each lock that the leader must refuse, for example
+    /// during a lock delay, with `TxnOp::Refused`.
     fn add_ids(&mut self, leader: &AdmissionContext<'_>, command: &mut Command) {
         match command {
             Command::Session(SessionCommand::Create(create)) if create.id.0.is_nil() => {
@@ -250,7 +240,7 @@ impl Admission {
     fn complete_txn_op(&mut self, leader: &AdmissionContext<'_>, op: &mut TxnOp) {
         match op {
             TxnOp::Kv(KvOp::Write(KvCommand::Lock(set, session))) => {
-                if let Some(reason) = leader.refuses_lock(&set.key, session) {
+                if let Some(reason) = leader.lock_refusal(&set.key, session) {
                     *op = TxnOp::Refused(reason);
                 }
             }

@@ -68,9 +68,7 @@ pub(crate) struct Leader {
     idle_log: IdleLog,
     /// Keeps this server registered in the catalog.
     registration: OwnRegistration,
-    /// True if the cluster refused writes at the last tick. It does so in standby, which is a
-    /// read-only mode. It also does so while Consul servers in the same gossip pool could elect
-    /// their own leader, because the datacenter would then have two leaders that accept writes.
+    /// True if the cluster refused writes at the last tick. See `serving_policy` for the reasons.
     refused_writes: bool,
 }
 
@@ -105,10 +103,9 @@ impl Leader {
         self.registration = OwnRegistration::new(context.now, config.own.clone());
         self.pool.begin(context.now);
         let mut commands = Vec::new();
-        // An election can lose writes of the previous leader, and their log indexes are then
-        // reused. So begin with an entry that gives this leader's part of the log a random id.
-        // Datacenters that replicate this one use that id to tell a lost write from a new write
-        // with the same index.
+        // An election can lose writes and reuse their log indexes. So begin with a random id for
+        // this leader's part of the log, by which replicating datacenters tell lost writes from new
+        // ones.
         if let Some(command) = self.writes.admission.begin_epoch(&view) {
             commands.push(command);
         }
@@ -143,35 +140,39 @@ impl Leader {
     pub fn tick(&mut self, context: LeaderContext<'_>) {
         self.writes.refuse_late(context.now);
         self.state.relays.expire(context.now);
-        // The leader remembers each session whose creation is in the log but not applied yet, so
-        // that a client can already renew it. Forget the sessions whose creation has been applied
-        // since.
+        // A session that is in the log but not applied yet is remembered, so that a client can
+        // already renew it. Forget those that have been applied since.
         self.state.sessions.forget_beginnings(context.apply.at());
         let disk_space = self.writes.disk_space();
         if disk_space.is_blocked() {
-            // The disk is full or unwritable, so nothing can be appended to the Raft log. Skip the
-            // periodic work below. A later tick does it once the disk has recovered.
+            // Nothing can be appended to the Raft log. A later tick does the periodic work once the
+            // disk has recovered.
             return;
         }
 
-        let now = context.now;
-        let view = context.apply.view();
         let accepts_writes = self.serving_policy().accepts_writes();
         if accepts_writes && self.refused_writes {
-            self.resume(now, view);
+            self.resume(context.now, context.apply.view());
         }
         self.refused_writes = !accepts_writes;
 
-        // Collect the leader's periodic commands that are due. Two conditions hold some of them
-        // back:
-        //
-        // - Commands that change the data of clients, such as ending expired sessions or storing
-        //   network coordinates, wait while the cluster refuses writes.
-        // - Storing network coordinates, registering this server in the catalog and writing no-op
-        //   entries use disk space and can be postponed, so they wait while space is low.
-        //
-        // Neither condition holds back the commands that clean up after deleted keys, or that
-        // cancel a stalled restore.
+        let commands = self.due_commands(&context, accepts_writes, disk_space);
+        self.propose_own(context, commands);
+    }
+
+    /// Collects the commands of the leader's periodic tasks.
+    ///
+    /// Tasks that change the data of clients wait while the cluster refuses writes. Tasks that use
+    /// disk space and can be postponed wait while space is low. Cleaning up after deleted keys and
+    /// cancelling a stalled restore wait for neither.
+    fn due_commands(
+        &mut self,
+        context: &LeaderContext<'_>,
+        accepts_writes: bool,
+        disk_space: DiskSpace,
+    ) -> Vec<Command> {
+        let now = context.now;
+        let view = context.apply.view();
         let has_ample_space = disk_space == DiskSpace::Ample;
         let mut commands = Vec::new();
         if accepts_writes {
@@ -214,7 +215,7 @@ impl Leader {
                 commands.push(command);
             }
         }
-        self.propose_own(context, commands);
+        commands
     }
 
     /// Returns the command that removes the expired markers of deleted keys, if one is due.
@@ -272,10 +273,8 @@ impl Leader {
         for command in commands {
             writes.propose_own(&mut context, command);
         }
-        // The leader regularly compares the catalog with the gossip pool, and proposes commands
-        // that correct the catalog. Pause that comparison until the commands just proposed are
-        // applied. Otherwise it would find the same differences, and propose the same corrections
-        // again.
+        // Pause the comparison of the catalog with the gossip pool until these commands are
+        // applied. Otherwise it would propose the same corrections again.
         let last_index = context.consensus.last_index();
         self.pool.written(last_index);
     }

@@ -24,6 +24,25 @@ use crate::cluster_identity::ClusterTag;
 use crate::consul_members::{ConsulQuorum, Program};
 use crate::disk_health::DiskHealth;
 
+/// How often all nodes in the catalog are compared with the gossip pool. Clients may have changed
+/// the nodes, and agents may have left while no server was running.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Gossip can take a moment to notice that an agent is back. So if a node registers in the catalog
+/// while gossip still shows it as having left, the leader waits this long before it removes the
+/// node. A leader that has itself been down for a long time also waits this long before it marks
+/// missing nodes as failed.
+const RETURN_TIME: Duration = Duration::from_secs(5);
+
+/// The maximum number of catalog nodes that are compared with the gossip pool in one tick. This
+/// also bounds the log entry with the resulting changes.
+const NODES_PER_TICK_MAX: usize = 256;
+
+/// If one of an agent's certificates expires soon, the leader warns operators by appending this
+/// text and the date to the output of the node's `serfHealth` check. The check stays passing,
+/// because a warning status would take all services of the node out of use.
+const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
+
 /// The agents in the gossip pool, including those that recently failed or left. The key is the node
 /// name in lower case.
 pub type PoolMembers = BTreeMap<NodeName, PoolMember>;
@@ -49,12 +68,9 @@ pub struct PoolMember {
     /// The day on which one of the agent's certificates expires, if that is soon.
     pub certificate_end: Option<String>,
     pub program: Program,
-    /// True if this agent is a server that saw another cluster's servers in the gossip pool while
-    /// its own cluster was forming. It announces this with the tag [`crate::agents::MET_SERVERS`].
-    ///
-    /// The other cluster may already hold this datacenter's data. So the leader of the new cluster
-    /// reacts to the tag by refusing writes, which keeps the data from being split between two
-    /// clusters.
+    /// True if this agent is a server that saw another cluster's servers while its own cluster was
+    /// forming, as announced with the tag [`crate::agents::MET_SERVERS`]. The leader of the new
+    /// cluster then refuses writes, because the other cluster may hold the datacenter's data.
     pub has_met_servers: bool,
     /// True if the agent is a server that is configured with `start_in_standby`, and announces that
     /// with the gossip tag [`crate::agents::ASKS_FOR_STANDBY`]. If the server's cluster is brand
@@ -75,12 +91,8 @@ pub enum PoolStatus {
 }
 
 impl PoolMember {
-    /// True if this gossip member is a sign of a second cluster in the same gossip pool, as during
-    /// a migration from Consul. This cluster may then have to refuse writes, so that the
-    /// datacenter's data is not split between the two.
-    ///
-    /// A Consul server is such a sign. So is a Tribune server that reports having seen another
-    /// cluster's servers.
+    /// True if this gossip member shows that the pool has a second cluster. It is a Consul server,
+    /// or a Tribune server that has seen another cluster's servers.
     fn is_sign_of_other_cluster(&self) -> bool {
         self.has_met_servers || self.program.is_consul_server()
     }
@@ -104,20 +116,14 @@ pub(crate) struct KnownAgent {
 /// with them.
 #[derive(Debug, Default)]
 pub(crate) struct PoolNodes {
-    /// A cluster may have to refuse writes during a migration from Consul, or if another cluster
-    /// may hold the datacenter's real data. This lists the gossip members that indicate either
-    /// situation: Consul servers, and Tribune servers that have seen another cluster or are
-    /// configured with `start_in_standby`.
-    ///
-    /// They are also in `members`. The leader checks them on every write, and this short list saves
-    /// it from scanning the whole pool.
+    /// The gossip members that may make this cluster refuse writes: Consul servers, and Tribune
+    /// servers that have seen another cluster or are configured with `start_in_standby`. They are
+    /// copied from `members`, so that the check on every write need not scan the whole pool.
     standby_causes: Vec<PoolMember>,
     members: PoolMembers,
     /// True once `members` is known to contain every member of the pool.
     pub is_complete: bool,
-    /// The lower-case names of the nodes that are waiting to be checked. For each of them, the
-    /// leader compares the node's entry in the catalog with what gossip says about its agent, and
-    /// corrects the catalog if they differ.
+    /// The lower-case names of the nodes that are waiting to be compared with the gossip pool.
     queue: BTreeSet<NodeName>,
     /// The next time at which all nodes are added to `queue`, so that the whole catalog is compared
     /// with the gossip pool.
@@ -126,9 +132,8 @@ pub(crate) struct PoolNodes {
     /// catalog may then still show the nodes as they were before the downtime.
     pub may_have_stale_catalog: bool,
     /// The time of an extra check for catalog nodes that are missing from the gossip pool. It is
-    /// set a few seconds ahead when this server becomes the leader after a long downtime. Nodes may
-    /// have died during that downtime, and the catalog would show them as healthy until the
-    /// periodic comparison at `compare_at`.
+    /// set when this server becomes the leader after a long downtime, during which nodes may have
+    /// died.
     early_compare_at: Option<Duration>,
     /// The log index of the leader's last own proposal. The catalog is not compared with the gossip
     /// pool again until that entry has been applied.
@@ -139,26 +144,11 @@ pub(crate) struct PoolNodes {
     /// before it changes the catalog to match gossip.
     ///
     /// The value is the time at which that wait ends. It is `None` until `tick` sets it.
-    returning: SortedMap<NodeName, Option<Duration>>,
-    /// Each catalog node stores the name of its datacenter. If an operator renames the datacenter,
-    /// the leader rewrites those nodes in batches. This is true once no node with an old name is
-    /// left.
+    awaiting_gossip: SortedMap<NodeName, Option<Duration>>,
+    /// True once no catalog node stores an outdated name of the datacenter. After a rename, the
+    /// leader rewrites such nodes in batches.
     is_datacenter_current: bool,
 }
-
-/// How often all nodes in the catalog are compared with the gossip pool. Clients may have changed
-/// the nodes, and agents may have left while no server was running.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Gossip can take a moment to notice that an agent is back. So if a node registers in the catalog
-/// while gossip still shows it as having left, the leader waits this long before it removes the
-/// node. A leader that has itself been down for a long time also waits this long before it marks
-/// missing nodes as failed.
-const RETURN_TIME: Duration = Duration::from_secs(5);
-
-/// The maximum number of catalog nodes that are compared with the gossip pool in one tick. This
-/// also bounds the log entry with the resulting changes.
-const NODES_PER_TICK_MAX: usize = 256;
 
 impl PoolNodes {
     /// Replaces the members of the gossip pool. On the leader, members that are new, changed or
@@ -188,18 +178,14 @@ impl PoolNodes {
     /// catalog.
     pub fn begin(&mut self, now: Duration) {
         self.queue = self.members.keys().cloned().collect_set();
-        // A node that is missing from the gossip pool is normally marked as failed only after
-        // `COMPARE_INTERVAL`, because its agent may not have found this server yet. But if this
-        // server has been down for a long time, nodes may have died meanwhile, and the catalog
-        // still shows them as healthy. So in that case, look for missing nodes sooner, after
-        // `RETURN_TIME`.
+        // A node that is missing from the gossip pool normally gets `COMPARE_INTERVAL` to find this
+        // server. After a long downtime, look sooner, because the catalog may show dead nodes as
+        // healthy.
         self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
         self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
-        // `tick` compares the catalog with the gossip pool, and needs the catalog to include this
-        // leader's own changes. So it waits until the log is applied up to `written_through`, the
-        // index of the leader's last proposal. Reset that index, because a proposal from an earlier
-        // term may have been lost, and `tick` must not wait for it.
+        // A proposal from an earlier term may have been lost, so `tick` must not wait for it to be
+        // applied.
         self.written_through = 0;
         self.is_datacenter_current = false;
     }
@@ -219,7 +205,7 @@ impl PoolNodes {
     /// True if gossip shows `server` as alive. Returns false if the server announces in a gossip
     /// tag that it has no data, as happens when it is restarted with an empty data directory.
     pub fn is_alive_with_data(&self, view: &View, server: &ServerRow) -> bool {
-        self.member(view, &server.name.folded())
+        self.cluster_member(view, &server.name.folded())
             .is_some_and(|member| {
                 member.node_id == server.node_id.to_string()
                     && member.status == PoolStatus::Alive
@@ -233,12 +219,9 @@ impl PoolNodes {
         &self.members
     }
 
-    /// True if there are signs that the gossip pool contains a second cluster, besides the one with
-    /// the id `cluster`. One sign is a Consul server in the pool. The other is a server of
-    /// `cluster` that reports having seen the servers of a different cluster.
-    ///
-    /// If `cluster` has only just started, it should then refuse writes, because it is empty and
-    /// the datacenter's real data may be in the second cluster.
+    /// True if the gossip pool has a Consul server, or a server of `cluster` that has seen the
+    /// servers of a different cluster. If `cluster` has only just started, it should then refuse
+    /// writes, because the datacenter's real data may be in the other cluster.
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
         self.standby_causes
             .iter()
@@ -266,7 +249,7 @@ impl PoolNodes {
     pub fn agents(&self, view: &View) -> Vec<KnownAgent> {
         let mut agents = Vec::new();
         for name in self.members.keys() {
-            if let Some(member) = self.member(view, name)
+            if let Some(member) = self.cluster_member(view, name)
                 && member.program == Program::Tribune
             {
                 agents.push(KnownAgent {
@@ -277,7 +260,7 @@ impl PoolNodes {
         }
         for row in view.catalog().all_nodes() {
             let name = &row.node;
-            if self.member(view, &name.folded()).is_none() && health(view, name).is_some() {
+            if self.cluster_member(view, &name.folded()).is_none() && health(view, name).is_some() {
                 agents.push(KnownAgent {
                     name: name.clone(),
                     has_left: false,
@@ -290,7 +273,7 @@ impl PoolNodes {
     /// Returns the gossip member with this lower-case name, if it belongs to this cluster. A server
     /// with an empty data directory has not chosen a cluster yet, so it counts only if this cluster
     /// already lists it among its servers.
-    fn member(&self, view: &View, name: &NodeName) -> Option<&PoolMember> {
+    fn cluster_member(&self, view: &View, name: &NodeName) -> Option<&PoolMember> {
         let member = self.members.get(name)?;
         let is_empty_server = member.is_server && member.cluster == ClusterTag::Empty;
         if is_empty_server && !view.servers().any(|row| row.name.folded() == *name) {
@@ -312,32 +295,16 @@ impl PoolNodes {
                 continue;
             };
             let name = node.folded();
-            let Some(member) = self.member(view, &name) else {
+            let Some(member) = self.cluster_member(view, &name) else {
                 continue;
             };
-            // `commands_for_member` returns the commands that would make the catalog match what
-            // gossip says about `member`. It is called here only to see whether any are needed.
-            // They are never applied, so any datacenter name will do.
-            let any_datacenter = "";
-            let agrees_with_pool = commands_for_member(view, member, any_datacenter).is_empty();
-            if agrees_with_pool {
+            if agrees_with_catalog(view, member) {
                 continue;
             }
-            // If the catalog and gossip have different node ids for a server, the server may just
-            // have been replaced by a new one with the same name. The new server registers itself
-            // in the catalog through Raft, which can be faster than gossip. So the catalog may be
-            // right, and gossip outdated.
-            let has_other_id = view
-                .catalog()
-                .node(&member.name)
-                .is_some_and(|node| !may_be_node_of(node, member));
-            let may_be_replaced = member.is_server && has_other_id;
-            if member.status == PoolStatus::Left || may_be_replaced {
-                // The node was just registered in the catalog, but gossip says that its agent has
-                // left or has a different node id. Gossip may not have noticed yet that the agent
-                // is back or was replaced. So wait a moment before changing the catalog to match
-                // gossip. The next call of `tick` starts that wait.
-                self.returning.entry(name).or_default();
+            if may_have_outdated_gossip(view, member) {
+                // Give gossip time to catch up before the catalog is corrected. The next call of
+                // `tick` starts that wait.
+                self.awaiting_gossip.entry(name).or_default();
             } else {
                 self.queue.insert(name);
             }
@@ -362,7 +329,7 @@ impl PoolNodes {
             let Some(name) = self.queue.pop_first() else {
                 break;
             };
-            match self.member(view, &name) {
+            match self.cluster_member(view, &name) {
                 // This is the leader's own node. A server leaves the gossip pool while it shuts
                 // down, but may still be leading at that point. Do not deregister the node, or
                 // clients would see a catalog that lacks the current leader.
@@ -380,18 +347,15 @@ impl PoolNodes {
         Some(Command::Catalog(CatalogCommand::Batch(commands)))
     }
 
-    /// The leader compares each node in `queue` with the gossip pool, and corrects the catalog if
-    /// they differ. This function refills `queue`. It adds all nodes once per `COMPARE_INTERVAL`,
-    /// and adds particular nodes when a check that was scheduled for them is due.
+    /// Queues the nodes that are due for a comparison with the gossip pool: all of them once per
+    /// `COMPARE_INTERVAL`, and particular ones whose scheduled check is due.
     fn queue_due_nodes(&mut self, now: Duration, view: &View) {
         if self.early_compare_at.is_some_and(|at| at <= now) {
             self.early_compare_at = None;
             self.queue.extend(nodes_to_fail_early(view));
-            // After a long downtime, the leader makes an extra check for catalog nodes that are
-            // missing from the gossip pool. The line above queues the nodes for that check. A
-            // missing node is marked as failed at one check, and deregistered at the next. So
-            // postpone the next periodic check, to give the agents a full `COMPARE_INTERVAL` to
-            // rejoin.
+            // A node that is missing from the pool is marked as failed at one check, and
+            // deregistered at the next. So postpone the periodic check, to give its agent a full
+            // `COMPARE_INTERVAL` to rejoin.
             self.compare_at = now + COMPARE_INTERVAL;
         }
         if now >= self.compare_at {
@@ -400,11 +364,11 @@ impl PoolNodes {
                 .extend(view.catalog().all_nodes().map(|node| node.node.folded()));
             self.queue.extend(self.members.keys().cloned());
         }
-        for due_at in self.returning.values_mut() {
+        for due_at in self.awaiting_gossip.values_mut() {
             due_at.get_or_insert(now + RETURN_TIME);
         }
         let due = self
-            .returning
+            .awaiting_gossip
             .remove_if(|_, due_at| due_at.is_some_and(|at| at <= now));
         self.queue.extend(due.map(|(name, _)| name));
     }
@@ -416,15 +380,32 @@ impl PoolNodes {
     }
 }
 
-/// Returns the lower-case names of the healthy nodes that have no sessions.
+/// True if the catalog needs no correction for this member of the gossip pool.
+fn agrees_with_catalog(view: &View, member: &PoolMember) -> bool {
+    // The commands are not applied, so any datacenter name will do.
+    let any_datacenter = "";
+    commands_for_member(view, member, any_datacenter).is_empty()
+}
+
+/// True if gossip, not the catalog, may be wrong about a member whose node was just registered.
 ///
-/// After a long outage, the catalog may show dead nodes as healthy. So the leader soon checks
-/// whether the agents of the returned nodes have rejoined the gossip pool, and marks the missing
-/// ones as failed.
+/// An agent that has left may be back. A server with another node id may have been replaced by one
+/// with the same name, which registers itself through Raft faster than gossip spreads.
+fn may_have_outdated_gossip(view: &View, member: &PoolMember) -> bool {
+    let has_other_id = view
+        .catalog()
+        .node(&member.name)
+        .is_some_and(|node| !may_be_node_of(node, member));
+    let may_be_replaced = member.is_server && has_other_id;
+    member.status == PoolStatus::Left || may_be_replaced
+}
+
+/// Returns the lower-case names of the nodes that may be marked as failed soon after a long outage,
+/// if their agents have not rejoined the gossip pool.
 ///
 /// An agent may just be slow to rejoin, so nodes for which a false alarm would do lasting harm are
-/// left out. A node with sessions would lose them. A node that is already marked as failed would be
-/// deregistered, because that is what the leader does with a failed node whose agent is missing.
+/// left out. A node with sessions would lose them, and a node that has already failed would be
+/// deregistered.
 fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
     let with_sessions = view
         .sessions()
@@ -594,11 +575,6 @@ fn set_health(
         vec![register(node.clone(), is_alive, certificate_end)]
     }
 }
-
-/// If one of an agent's certificates expires soon, the leader warns operators by appending this
-/// text and the date to the output of the node's `serfHealth` check. The check stays passing,
-/// because a warning status would take all services of the node out of use.
-const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
 
 /// Returns a command that writes the `serfHealth` check of `node`, and creates the node if it is
 /// not in the catalog. If the node exists, only the check is written, because the node's own agent

@@ -27,39 +27,28 @@ use tribune_state::{Command, Index, Key, NodeName, Permissions, View};
 /// How often an agent reports to the leader which versions of keys it has applied. The leader
 /// forgets a report after three intervals without a new one.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The maximum size of a node's report of the keys that it syncs to files and of the clients that
-/// watch keys. Agents keep their reports below this size.
+/// The maximum size of one node's status report. Agents keep their reports below this size.
 const REPORT_BYTES_MAX: usize = 512 << 10;
-/// The memory limit for the status reports that the leader holds. In such a report, a node lists
-/// the key prefixes that it syncs to files, the status of each sync, and its clients that watch
-/// keys.
-///
-/// Above half of this limit, the leader stores new reports without the list of clients. Above three
-/// quarters, it also leaves out the name, the hash and the error message of each sync.
+/// The memory limit for the nodes' status reports. Above half of it, the leader stores new reports
+/// in a shortened form.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
-/// The approximate size limit for two lists that can cover many nodes. One is a page of the nodes'
-/// reports on the KV keys that they sync to files. The other is a log entry that records which key
-/// prefixes each node syncs. Nodes that do not fit go into the next page or log entry.
+/// The approximate size limit for a page of the nodes' reports, and for a log entry that records
+/// which key prefixes they sync. Nodes that do not fit go into the next page or log entry.
 const PAGE_BYTES: usize = 256 << 10;
 /// If the leader's command to advance or stop a staged rollout has not taken effect after this
 /// time, the leader proposes it again.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-/// A staged rollout delivers new key values to more nodes in each step. Each node that has the
-/// values must prove that it is still alive by sending a status report, or the leader stops the
-/// rollout. This is the minimum time that the leader waits for the report, if the rollout has
-/// reached at most `QUICK_NODES_MAX` nodes. In a larger rollout the nodes report less often, so the
-/// leader waits longer.
+/// The minimum time that the leader waits for a node's report before it stops a rollout, if at most
+/// `QUICK_NODES_MAX` nodes have the new values. In a larger rollout the nodes report less often, so
+/// the leader waits longer.
 const QUICK_REPORT_WAIT: Duration = Duration::from_secs(1);
 
-/// A staged rollout delivers new KV values to the nodes in steps, and advances only after each node
-/// that has the values has reported back to the leader. To speed that up, those nodes report twice
-/// a second. Frequent reports load the leader, so this is done only while at most this many nodes
-/// have the values.
+/// While at most this many nodes have a rollout's new values, they report twice a second, so that
+/// the rollout advances sooner. The number is limited because frequent reports load the leader.
 const QUICK_NODES_MAX: usize = 500;
 
-/// Agents can sync KV keys to local files. This is what the leader keeps in memory about that: how
-/// up to date each node's files are, and the timers of staged rollouts. A staged rollout delivers
-/// new key values to a few nodes first, and then to more in further steps.
+/// What the leader keeps in memory about the nodes that sync KV keys to files: their status
+/// reports, and the timers of rollouts.
 #[derive(Debug, Default)]
 pub struct Pushes {
     /// The latest status report of each node, by lower-case node name. A report says which version
@@ -70,8 +59,7 @@ pub struct Pushes {
     /// The nodes that have changed which key prefixes they sync to files. The leader has yet to
     /// write their new lists of prefixes to the log.
     changed_nodes: BTreeSet<NodeName>,
-    /// The timers of each running rollout (a change of keys that reaches the nodes in steps), by
-    /// the rollout's id and the number of its current step.
+    /// The timers of each running rollout, by the rollout's id and the number of its current step.
     steps: SortedMap<(Index, usize), StepTimes>,
 }
 
@@ -88,12 +76,11 @@ struct StoredReport {
 #[derive(Clone, Copy, Debug)]
 struct StepTimes {
     began_at: Duration,
-    /// When the leader first saw that every node in the current step of a rollout had reported
-    /// success. A rollout is a change of KV keys that reaches more nodes in each step, and the
-    /// nodes write the new values to their files.
+    /// When the leader first saw that every node in this step of the rollout had applied the new
+    /// values.
     all_applied_at: Option<Duration>,
-    /// When the leader last proposed a command to advance or abort the rollout (a change of keys
-    /// that reaches the nodes in steps). The command is repeated if it does not take effect soon.
+    /// When the leader last proposed to advance or stop the rollout. The command is repeated if it
+    /// does not take effect soon.
     decided_at: Option<Duration>,
 }
 
@@ -102,23 +89,19 @@ enum Verdict {
     /// The nodes that have received the new key values so far are fine, so the values may go to the
     /// next group of nodes.
     Pass,
-    /// Abort the rollout, so that its changed KV values reach no further nodes. The string gives
+    /// Stop the rollout, so that its changed KV values reach no further nodes. The string gives
     /// the reason.
     Stop(String),
 }
 
 impl Pushes {
-    /// Stores a node's status report, which says which version of the KV keys the node has synced
-    /// to its files.
-    ///
-    /// Returns false if the node should report again soon, for one of these reasons:
+    /// Stores a node's status report. Returns false if the node should report again soon, for one
+    /// of these reasons:
     ///
     /// - The report could not be stored.
-    /// - The leader records in the replicated state which key prefixes each node syncs, and this
-    ///   node's record is not up to date yet. If the node is in the catalog, each further report
-    ///   makes the leader retry that write.
-    /// - The node has received new values in a staged rollout, and must keep showing that it is
-    ///   alive. This applies only while at most `QUICK_NODES_MAX` nodes have the values.
+    /// - The replicated state does not have the key prefixes that the node syncs yet. If the node
+    ///   is in the catalog, each further report makes the leader retry that write.
+    /// - The node has new values from a small rollout, and must keep showing that it is alive.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
         let earlier = self.reports.remove(&node);
@@ -153,13 +136,9 @@ impl Pushes {
         state_has_prefixes && !must_prove_alive
     }
 
-    /// Returns as much of a node's report as the leader has memory to store. A report has the
-    /// status of each key prefix that the node syncs to files (`syncs`), and lists the clients that
-    /// watch keys through the node (`listeners`).
-    ///
-    /// If the stored reports use more than half of their memory limit, `listeners` is left out.
-    /// Above three quarters, each sync also loses its name, hash and error message. Its prefix and
-    /// its versions always stay, because a rollout needs them to advance or to stop.
+    /// Returns as much of a node's report as the leader has memory to store. First the list of
+    /// clients that watch keys is left out, and then each sync's name, hash and error message. Its
+    /// prefix and its versions always stay, because a rollout needs them to advance or to stop.
     fn shortened(&self, report: &NodeReport) -> NodeReport {
         let mut kept = report.clone();
         if self.bytes > REPORTS_BYTES_MAX / 2 {
@@ -177,9 +156,8 @@ impl Pushes {
         kept
     }
 
-    /// Each node reports to the leader which KV keys it syncs to local files, and which keys its
-    /// clients watch. This returns one page of those reports, leaving out everything that does not
-    /// concern the keys under `prefix`.
+    /// Returns one page of the nodes' status reports, cut down to what concerns the keys under
+    /// `prefix`.
     ///
     /// The page starts after the node `after`. If the page is full, the second value is the `after`
     /// to pass for the next page.
@@ -205,8 +183,7 @@ impl Pushes {
         (page, None)
     }
 
-    /// A node can keep local files or programs up to date with the values of KV keys. This returns
-    /// the status reports of the nodes on which such an update has failed. Each report contains
+    /// Returns the status reports of the nodes that have failed to sync keys. Each report contains
     /// only its failures, and the list is cut off at a size limit.
     pub fn failures(&self, now: Duration) -> Vec<HeldReport> {
         let mut failures = Vec::new();
@@ -242,9 +219,8 @@ impl Pushes {
         failures
     }
 
-    /// Forgets the status of nodes that have stopped reporting, and returns the commands that the
-    /// leader should propose. A command either stores which key prefixes the nodes sync to files,
-    /// or advances or aborts a gradual rollout of new key values.
+    /// Forgets the reports of nodes that have gone silent. Returns the commands that store which
+    /// key prefixes the nodes sync, and those that advance or stop rollouts.
     pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
         let is_idle =
             self.reports.is_empty() && self.changed_nodes.is_empty() && self.steps.is_empty();
@@ -261,6 +237,12 @@ impl Pushes {
         if let Some(command) = self.follow_command() {
             commands.push(command);
         }
+        self.tick_rollouts(now, view, &mut commands);
+        commands.into_iter().map(Command::Push).collect()
+    }
+
+    /// Updates the timers of the running rollouts, and adds the commands that advance or stop them.
+    fn tick_rollouts(&mut self, now: Duration, view: &View, commands: &mut Vec<PushCommand>) {
         // `steps` is built anew, which drops the timers of steps that have ended.
         let mut steps = SortedMap::new();
         for rollout in view.pushes().running() {
@@ -290,7 +272,6 @@ impl Pushes {
             steps.insert(step, times);
         }
         self.steps = steps;
-        commands.into_iter().map(Command::Push).collect()
     }
 
     /// Returns a command that records in the replicated state which key prefixes each node syncs to
@@ -313,10 +294,8 @@ impl Pushes {
         Some(PushCommand::Follow(nodes))
     }
 
-    /// Decides whether a staged rollout, which delivers new key values to more nodes in each step,
-    /// may go on to its next step. Returns `None` while it is too early to tell.
-    ///
-    /// Each step has three phases:
+    /// Decides whether a rollout may go on to its next step. Returns `None` while it is too early
+    /// to tell. Each step has three phases:
     ///
     /// 1. The step's nodes apply the new values. This function records in `times` when all have
     ///    done so.
@@ -337,20 +316,14 @@ impl Pushes {
             return Some(Verdict::Stop(reason));
         }
 
-        // A staged rollout delivers new KV values to more nodes in each step. `followers` has
-        // nothing to do with Raft: it lists the nodes that should have the values by the current
-        // step. The rollout is aborted if one of them takes longer than `timeout` to apply the
-        // values.
+        // Phase 1: each node that should have the new values by this step must apply them within
+        // `timeout`.
         let followers = rollout.followers(view.catalog(), view.pushes());
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        // The nodes normally have `timeout` from the start of the rollout's current step to apply
-        // the new KV values.
-        //
-        // Once all nodes have applied them, the leader watches for problems for the duration
-        // `hold`. The list of nodes is recomputed at each tick, so a node that lacks the values can
-        // still appear. Its `timeout` starts at the end of `hold`. Measured from the start of the
-        // step, its time might already be up.
+        // A node that lacks the values can still appear after all others have applied them. Its
+        // `timeout` starts at the end of `hold`, because from the start of the step its time might
+        // already be up.
         let timeout_start = match times.all_applied_at {
             Some(all_applied_at) => all_applied_at + hold,
             None => times.began_at,
@@ -360,9 +333,8 @@ impl Pushes {
             return stop_reason(&worst, is_late, timeout).map(Verdict::Stop);
         }
 
-        // Once all nodes have applied the new values, wait for the `hold` time to see whether they
-        // do harm. Then stop the rollout if a health check has turned critical or a service has
-        // disappeared.
+        // Phase 2: wait for the `hold` time. Then stop the rollout if a health check has turned
+        // critical or a service has disappeared.
         let hold_end = *times.all_applied_at.get_or_insert(now) + hold;
         if now < hold_end {
             return None;
@@ -375,10 +347,19 @@ impl Pushes {
             return Some(Verdict::Stop(reason));
         }
 
-        // This rollout has delivered new KV values to some nodes, and the leader has observed those
-        // nodes until `hold_end`. The values may have crashed a node, which gossip needs several
-        // seconds to notice. So before the values go to more nodes, each node that has them must
-        // prove that it is alive, by sending a status report after `hold_end`.
+        self.judge_witnesses(now, rollout, hold_end, timeout)
+    }
+
+    /// Passes a rollout's step once each node that has the new values has reported since
+    /// `hold_end`, and stops the rollout if one stays silent for too long. The values may have
+    /// crashed a node, which gossip needs several seconds to notice.
+    fn judge_witnesses(
+        &self,
+        now: Duration,
+        rollout: &Rollout,
+        hold_end: Duration,
+        timeout: Duration,
+    ) -> Option<Verdict> {
         let mut witnesses = rollout.witnesses.keys();
         let Some(silent) = witnesses.find(|node| !self.has_reported_since(node, hold_end)) else {
             return Some(Verdict::Pass);
@@ -406,10 +387,8 @@ impl Pushes {
         rollout: &Rollout,
         followers: &[Follower],
     ) -> Option<NodeProgress> {
-        // Determine which version of the keys the nodes should report. A staged rollout first sends
-        // the new values to some of the nodes, and writes them to the KV store only in its last
-        // step. After that write, nodes report the write's Raft index. Before it, they report the
-        // rollout's id.
+        // A rollout writes its values to the KV store only in its last step. After that write,
+        // nodes report the write's Raft index. Before it, they report the rollout's id.
         let goal = match rollout.written() {
             Some(index) => TargetVersion::Index(index),
             None => TargetVersion::Rollout(rollout.id),
@@ -475,10 +454,8 @@ fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
         .collect_set()
 }
 
-/// True if the nodes that have received new key values from this staged rollout should report to
-/// the leader twice a second, instead of every `REPORT_INTERVAL`. The rollout advances only after
-/// each of those nodes has reported, so frequent reports speed it up. They also load the leader, so
-/// they are used for at most `QUICK_NODES_MAX` nodes.
+/// True if the nodes that have this rollout's new values should report to the leader twice a
+/// second, instead of every `REPORT_INTERVAL`.
 fn has_quick_reports(rollout: &Rollout) -> bool {
     rollout.witnesses.len() <= QUICK_NODES_MAX
 }

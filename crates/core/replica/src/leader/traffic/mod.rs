@@ -38,11 +38,9 @@ const PAIRS_BY_MINUTE_MAX: u64 = 250;
 /// The time within which a proxy is expected to report again while calls keep failing. It reports
 /// every two seconds, so this leaves a margin for delays.
 const ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(5);
-/// A mesh proxy keeps reporting to the leader while calls fail. If no further error is reported in
-/// time, the leader concludes that the calls have recovered. This is the time that it allows a
-/// proxy of an older Tribune version. Those proxies report only every ten seconds, so it is longer
-/// than `ERRORS_REPEAT_WITHIN`.
-const EARLIER_ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(12);
+/// The time within which a proxy of an older Tribune version is expected to report again while
+/// calls keep failing. Those proxies report only every ten seconds.
+const OLD_PROXY_ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(12);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 const NO_LATENCIES: Option<&Latencies> = None;
 
@@ -62,9 +60,8 @@ pub(crate) struct Traffic {
     hour: Series<60, 60>,
     /// The time at which this server became the leader.
     leader_since: Duration,
-    /// The statistics of the last hour's calls between services (`hour`) lose their oldest minutes
-    /// if they exceed their memory limit. This is the wall time, in seconds, up to which they were
-    /// lost. It is used to tell users how far back the statistics go.
+    /// The wall time, in seconds, up to which the oldest minutes of `hour` were dropped to save
+    /// memory. It is used to tell users how far back the statistics go.
     dropped_until_s: u64,
     next_cleanup: Duration,
 }
@@ -97,7 +94,7 @@ impl Traffic {
     /// Adds the call counts that a proxy has sent in the format of older Tribune versions.
     pub fn add_counts(&mut self, at: ClockReading, destination: &str, sources: &[(String, Calls)]) {
         let report = CallReport::of_counts(destination, sources);
-        self.add_report(at, &report, EARLIER_ERRORS_REPEAT_WITHIN);
+        self.add_report(at, &report, OLD_PROXY_ERRORS_REPEAT_WITHIN);
     }
 
     fn add_report(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
@@ -109,10 +106,8 @@ impl Traffic {
 
     /// Adds the calls that the reporting proxy has received from other services.
     fn add_received(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
-        // The leader keeps statistics for each (caller, called service) pair. It limits the number
-        // of pairs, and also the number of callers of any one service. `pairs_max` is how many
-        // pairs may be stored in all before a new caller of `report.service` would exceed one of
-        // those limits. Further callers are counted together under the name `*`.
+        // Once `pairs_max` pairs of services are stored, further callers of `report.service` are
+        // counted together under the name `*`.
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
             let calls = &received.calls;
@@ -142,16 +137,14 @@ impl Traffic {
                 datacenter: sent.datacenter.clone(),
                 ..Pair::local(&sent.destination, &report.service)
             };
-            // Record that the reporting service has sent calls to this destination, and get the key
-            // under which to count them. The key is normally `pair`. If the leader has no room to
-            // track another pair of services, both names in the key are `*`.
+            // If the leader has no room to track another pair of services, both names in the
+            // returned pair are `*`.
             let pair = self.pairs.send(at.now, pair);
             let observation = Observation {
                 counts: Counts {
                     sent: sent.calls,
-                    // These are the error responses as the caller's proxy counted them. They do not
-                    // go into `Counts::error_responses`, which holds the count from the called
-                    // service's proxy.
+                    // The caller's count of error responses stays apart from `error_responses`,
+                    // which the called service's proxy counts.
                     returned_errors: sent.error_responses,
                     unreached: sent.unreached,
                     unanswered: sent.unanswered,
@@ -196,15 +189,18 @@ impl Traffic {
         self.minute
             .add(at.now.as_secs(), &pair, counts, minute_latencies);
         self.hour.add(at.wall_s(), &pair, counts, latencies);
+        self.update_failures(at, pair, observation);
+    }
 
+    /// Updates whether the calls from one service to another count as failing.
+    fn update_failures(&mut self, at: ClockReading, pair: Arc<Pair>, observation: &Observation) {
+        let counts = observation.counts;
         if counts.errors() == 0 && !self.failures.contains_key(&pair) {
             return;
         }
         let recent = self.recent.total(&pair).counts;
-        // When a service responds with an error, both the caller's proxy and the called service's
-        // proxy report it. The called service's proxy knows more about the cause. So if the
-        // caller's proxy reports nothing but error responses, and the called service's proxy has
-        // recently reported some too, do not let the caller's report update `self.failures`.
+        // Both proxies report an error response, but the called service's proxy knows more about
+        // the cause. So ignore a report of the caller that only echoes such errors.
         let caller_saw_only_error_responses =
             counts.returned_errors == counts.errors() && counts.returned_errors > 0;
         let destination_reported_errors = recent.error_responses > 0;
@@ -250,8 +246,6 @@ impl Traffic {
             destination: pair.destination.clone(),
             datacenter: pair.datacenter.clone(),
             source: pair.source.clone(),
-            // True if the proxy of the service `destination` has recently told the leader that it
-            // gets calls from the service `source`.
             is_received: sighting.is_reported(at.now),
             was_allowed: sighting.was_allowed,
             minute: self.minute.total(pair).summary(),
@@ -278,9 +272,8 @@ impl Traffic {
         let window_s = 59 * 60 + now_s % 60;
         let recorded_for_s = led_for_s.min(window_s);
         let recorded_since_s = now_s.saturating_sub(recorded_for_s);
-        // To save memory, the leader has discarded its call statistics up to the wall time
-        // `dropped_until_s`, so the history cannot start before that. Cap that time at the present,
-        // because it lies in the future if the wall clock has been set back.
+        // Cap `dropped_until_s` at the present, because it lies in the future if the wall clock has
+        // been set back.
         let kept_since_s = self.dropped_until_s.min(now_s);
         recorded_since_s.max(kept_since_s)
     }

@@ -13,9 +13,8 @@ use std::time::Duration;
 use tribune_sorted::SortedMap;
 use tribune_state::config_entry::WILDCARD;
 
-/// Each mesh proxy tells the leader which services call the proxy's own service. This is the
-/// maximum number of (caller, called service) pairs that the leader stores from those reports. It
-/// allows twenty callers for each of a thousand services.
+/// The maximum number of (caller, called service) pairs that are stored from the reports of called
+/// services. It allows twenty callers for each of a thousand services.
 const PAIRS_MAX: usize = 20_000;
 /// The maximum number of callers that are tracked for one service, so that a single service cannot
 /// use up `PAIRS_MAX`.
@@ -24,24 +23,21 @@ pub(super) const CALLERS_MAX: usize = 2000;
 /// service are counted together, under the pair (`*`, service). Those pairs need room too, so they
 /// may be added until the total reaches this higher limit.
 const PAIRS_WITH_WILDCARDS_MAX: usize = PAIRS_MAX + CALLERS_MAX;
-/// The leader normally learns of a (caller, called service) pair from the called service's proxy.
-/// This is the maximum number of pairs that it knows only from the caller's proxy. They have their
-/// own limit, so that a caller's unverified claims cannot displace pairs that a called service has
-/// confirmed.
+/// The maximum number of (caller, called service) pairs that are known only from the caller's
+/// proxy. This limit is separate, so that a caller's unverified claims cannot displace confirmed
+/// pairs.
 const UNCONFIRMED_PAIRS_MAX: usize = 5000;
-/// Sometimes the leader learns of calls to a service only from the caller's proxy, because the
-/// called service's proxy does not report them. This is the maximum number of called services that
-/// are tracked in this way for one caller. It keeps a single caller from using up
-/// `UNCONFIRMED_PAIRS_MAX`.
+/// The maximum number of called services that are tracked on the word of one caller alone, so that
+/// a single caller cannot use up `UNCONFIRMED_PAIRS_MAX`.
 pub(super) const DESTINATIONS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 256;
-/// For its traffic statistics, the leader remembers which services call each service. It forgets a
-/// caller if the called service's proxy has not mentioned that caller for this long.
+/// The leader forgets a caller of a service if that service's proxy has not mentioned the caller
+/// for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const UNCONFIRMED_SILENCE_MAX: Duration = Duration::from_secs(3600);
 /// Each minute, a proxy sends the leader the list of services that call it. After this long without
 /// a list, which means two missed reports, the proxy counts as having stopped reporting.
-const REMINDER_PAUSE_MAX: Duration = Duration::from_secs(130);
+const CALLER_LIST_PAUSE_MAX: Duration = Duration::from_secs(130);
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pair {
@@ -92,9 +88,8 @@ pub(super) struct Pairs {
     /// The (caller, called service) pairs that the called service's proxy has reported.
     confirmed: Sightings,
     /// The (caller, called service) pairs that the leader first learned of from the caller's proxy,
-    /// grouped by the caller's name. A caller can claim to call any number of services. So these
-    /// pairs have their own size limit, and cannot use up the room in `confirmed`. A pair is
-    /// removed after `UNCONFIRMED_SILENCE_MAX` without an update.
+    /// grouped by the caller's name. A pair is removed after `UNCONFIRMED_SILENCE_MAX` without an
+    /// update.
     unconfirmed: SortedMap<String, Sightings>,
     /// The total number of entries in all inner maps of `unconfirmed`.
     unconfirmed_count: usize,
@@ -115,11 +110,10 @@ pub(super) struct Sighting {
 }
 
 impl Sighting {
-    /// `self` is the leader's record of one service calling another. Returns true if the called
-    /// service's proxy has recently reported those calls. Returns false if that proxy has gone
-    /// silent, or if only the caller's proxy has reported them.
+    /// True if the called service's proxy has recently reported these calls. False if that proxy
+    /// has gone silent, or if only the caller's proxy has reported them.
     pub fn is_reported(self, now: Duration) -> bool {
-        self.is_confirmed && now < self.reported_at + REMINDER_PAUSE_MAX
+        self.is_confirmed && now < self.reported_at + CALLER_LIST_PAUSE_MAX
     }
 }
 
@@ -158,9 +152,6 @@ impl Pairs {
     ) -> Arc<Pair> {
         if !self.can_receive(&pair, pairs_max) {
             pair.source = WILDCARD.to_owned();
-            // The limit on tracked pairs of services has been reached, or a name is too long. So
-            // count these calls under the caller name `*`. If the pair (`*`, called service) cannot
-            // be stored either, count them under (`*`, `*`).
             if !self.can_receive(&pair, PAIRS_WITH_WILDCARDS_MAX) {
                 pair = Pair::of_wildcards();
             }
@@ -218,10 +209,8 @@ impl Pairs {
     /// when a proxy last reported it.
     pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
         let mut found = SortedMap::new();
-        // `unconfirmed` holds the pairs of services that the caller's proxy has reported, and
-        // `confirmed` those that the called service's proxy has reported. A pair can be in both.
-        // Prefer the record in `confirmed`, because only the called service's proxy knows whether
-        // the calls were allowed. That record is inserted last, so it overwrites the other.
+        // If both proxies have reported a pair, the record in `confirmed` comes last and overwrites
+        // the other. Only the called service's proxy knows whether the calls were allowed.
         for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.confirmed) {
             if is_wanted(pair) {
                 found.insert(&**pair, *sighting);

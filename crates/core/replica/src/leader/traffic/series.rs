@@ -1,4 +1,8 @@
 //! A time series of call counts for all pairs of services, over a fixed number of intervals.
+//!
+//! A `Series` has one `Step` for each interval, and a step has one `Tally` for each pair. A tally
+//! holds latencies and `Counts`, which reconciles what the proxies at the two ends of the calls
+//! have counted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,11 +41,10 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
             .retain(|step| (step.start_s..step.start_s + STEPS * STEP_S).contains(&now_s));
     }
 
-    /// This series divides time into intervals of `STEP_S` seconds. Adds calls between the two
-    /// services of `pair` to the interval that contains `now_s`.
+    /// Adds calls between the two services of `pair` to the time interval that contains `now_s`.
     ///
-    /// Call `advance` first. If the clock was set back, it removes the intervals that lie in the
-    /// future. Otherwise this function would append an earlier interval after a later one.
+    /// Call `advance` first. Otherwise, after the clock was set back, this function would append an
+    /// earlier interval after a later one.
     pub fn add(
         &mut self,
         now_s: u64,
@@ -137,22 +140,22 @@ impl Tally {
 pub(super) struct Counts {
     /// The calls that the destination received and allowed.
     pub received: u64,
-    /// The number of failed calls, as counted by the called service's proxy. A call fails, for
+    /// The number of failed calls, as counted by the destination's proxy. A call fails, for
     /// example, if its response has a 5xx status or a gRPC error.
     pub error_responses: u64,
-    /// The failed calls that are counted twice: in `error_responses` by the called service's proxy,
-    /// and in `unanswered` by the caller's proxy. This happens if the caller had already given up
+    /// The failed calls that are counted twice: in `error_responses` by the destination's proxy,
+    /// and in `unanswered` by the source's proxy. This happens if the caller had already given up
     /// when the error response was sent, or if it saw the response break off.
     pub late_errors: u64,
     /// The calls that the destination denied. They are not part of `received`.
     pub denied: u64,
     /// The calls that the source made, including those that failed.
     pub sent: u64,
-    /// The number of error responses that the calling service's proxy received.
+    /// The number of error responses that the source's proxy received.
     pub returned_errors: u64,
     /// The calls that the source attempted, but that never arrived at the destination.
     pub unreached: u64,
-    /// The calls that reached the called service, but for which the caller's proxy got no complete
+    /// The calls that reached the destination, but for which the source's proxy got no complete
     /// response.
     pub unanswered: u64,
 }
@@ -173,15 +176,12 @@ impl Counts {
     /// destination. The source's count is used if the destination does not report, for example
     /// because it runs Envoy or is in another datacenter.
     pub fn requests(self) -> u64 {
-        // Work out how many calls reached the called service. Its proxy reports that number as
-        // `received`, but the report may be late. The caller's proxy counts the calls that reached
-        // the service and then failed, and at least that many must have arrived. So use the higher
-        // of the two counts.
+        // The destination's report of `received` may be late. At least the calls that the source
+        // saw arrive and then fail must have reached it.
         let arrived = self.received.max(self.failed_at_source());
         let requests = arrived.saturating_add(self.unreached);
-        // The count in `requests` is reliable only if the called service's proxy reports to the
-        // leader. If that proxy has reported neither allowed nor denied calls, assume that it does
-        // not report at all, and fall back on the count of the caller's proxy, `sent`.
+        // A destination that has reported neither allowed nor denied calls is assumed not to report
+        // at all, so fall back on the source's count.
         let destination_reports = self.received > 0 || self.denied > 0;
         if destination_reports {
             requests
@@ -190,37 +190,34 @@ impl Counts {
         }
     }
 
-    /// Returns the number of failed calls, including those that never reached the called service.
+    /// Returns the number of failed calls, including those that never reached the destination.
     ///
     /// A call normally counts once, even if the proxies of both the calling and the called service
     /// saw it fail. But proxies of older Tribune versions do not say which failures both sides saw,
     /// so some of their failures may count twice.
     pub fn errors(self) -> u64 {
-        // Count the calls that reached the called service and then failed. The proxies at both ends
-        // may have counted the same failure, so cap their sum at `errors_max`, the number of calls
-        // that arrived.
-        //
-        // The called service's proxy reports that number as `received`, but its report may be late.
-        // Two other counters are lower bounds for it: the error responses that this proxy sent, and
-        // the calls that the caller's proxy delivered without getting a complete response
-        // (`unanswered`). Use the highest of these three counters.
-        let errors_max = self.received.max(self.unanswered).max(self.error_responses);
-        let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
-        let failed_after_arrival = self
-            .error_responses
-            .saturating_add(only_unanswered)
-            .min(errors_max);
-        // `failed_after_arrival` relies on the called service's proxy, so it is too low if that
-        // proxy has not reported its errors. `failed_at_source()` counts the same failures as the
-        // caller's proxy saw them. Use the higher of the two, and add the calls that never reached
-        // the called service.
-        failed_after_arrival
+        // The combined count is too low if the destination has not reported its errors, so use the
+        // source's count if that is higher.
+        self.failed_after_arrival()
             .max(self.failed_at_source())
             .saturating_add(self.unreached)
     }
 
-    /// The number of calls that reached the called service and then failed, as counted by the
-    /// caller's proxy.
+    /// The number of calls that reached the destination and then failed, combined from both
+    /// proxies. They may have counted the same failure, so the sum is capped at the calls that
+    /// arrived.
+    fn failed_after_arrival(self) -> u64 {
+        // The destination's report of `received` may be late. The other two counters are lower
+        // bounds for the number of calls that arrived.
+        let arrived = self.received.max(self.unanswered).max(self.error_responses);
+        let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
+        self.error_responses
+            .saturating_add(only_unanswered)
+            .min(arrived)
+    }
+
+    /// The number of calls that reached the destination and then failed, as counted by the
+    /// source's proxy.
     fn failed_at_source(self) -> u64 {
         self.unanswered.saturating_add(self.returned_errors)
     }
