@@ -1,8 +1,11 @@
 //! The context that a method of Consul's RPC protocol receives with each call: who sent the call,
 //! with which options, and how to reach the cluster.
 //!
-//! Many calls can get the same result of a query (a `SharedAnswer`). The reply builders here cache
-//! the encoded rows with that result, so that they are encoded only once.
+//! Many calls can get the same result of a query (a `SharedAnswer`). To encode its rows only once,
+//! the bytes can be cached with that result. A method chooses one of three reply builders:
+//! - `shared_reply` caches the bytes under the method's name.
+//! - `variant_reply` adds a key, for bytes that also depend on the call's arguments.
+//! - `unshared_reply` caches nothing.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -100,9 +103,9 @@ impl Context {
         // The encoding closure must own its data, so give it a second handle to the query result.
         // `share` does not copy the rows.
         let shared_rows = rows.share();
-        let work: Encode = Box::new(move || Ok(encode(&shared_rows)?));
+        let encoder: Encode = Box::new(move || Ok(encode(&shared_rows)?));
         let fields = self
-            .cached_encoding(rows.shared(), self.method, work)
+            .cached_encoding(rows.shared(), self.method, encoder)
             .await?;
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
@@ -154,8 +157,8 @@ impl Context {
         encode: impl FnOnce(&T) -> Result<Bytes, CodecError> + Send + 'static,
     ) -> Result<Reply, RpcError> {
         let shared_rows = rows.share();
-        let work: Encode = Box::new(move || Ok(encode(&shared_rows)?));
-        let fields = self.run_encoder(rows.shared(), work).await?;
+        let encoder: Encode = Box::new(move || Ok(encode(&shared_rows)?));
+        let fields = self.run_encoder(rows.shared(), encoder).await?;
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 

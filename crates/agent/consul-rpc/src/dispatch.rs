@@ -1,5 +1,7 @@
-//! Runs an RPC call from one of Consul's agents: finds its method, and applies the rules that all
-//! methods share. In this file, `home` is the API of the server's own datacenter.
+//! Runs an RPC call from one of Consul's agents. `Request::new` finds the method. `Request::answer`
+//! applies the rules that all methods share, and runs it as a write, a blocking call or a plain
+//! read. In this file, `home` is the API of the server's own datacenter, and *standby* is a mode in
+//! which the cluster refuses writes.
 //!
 //! Invariant: a server that must not serve Consul's agents now answers `No cluster leader`. An
 //! agent then sends the call to its next server, and its client notices only a delay.
@@ -29,15 +31,11 @@ use crate::{Context, Peer};
 
 /// The only RPC method that an agent may call while it has no TLS certificate yet.
 const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
-/// How long the server holds back a call from a Consul agent while the cluster is in standby (a
-/// mode that refuses writes). If the standby ends in that time, the call is served. Otherwise it
-/// fails, and the agent tries another server.
-///
-/// The time is short because a Consul agent retries a call for only 7 seconds, and may have to try
-/// all of its servers in that time.
+/// How long the server holds back a call in the hope that the cluster's standby ends. After that
+/// the call fails, and the agent tries another server. The time is short because a Consul agent
+/// retries a call for only 7 seconds, and may have to try all of its servers in that time.
 const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
-/// The pause before retrying a write that was refused because the cluster is in standby (a mode
-/// that refuses writes).
+/// The pause before retrying a write that was refused because the cluster is in standby.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// While a blocking call waits, its arguments stay in memory. They count against a memory budget
 /// only if they are larger than this, which is rare.
@@ -154,10 +152,8 @@ fn move_to_url_budget(context: &Context, arguments: Bytes) -> Result<Bytes, RpcE
     if arguments.len() <= WAITING_BYTES_FREE {
         return Ok(arguments);
     }
-    // `targets` is the memory budget for the URLs of HTTP requests. The arguments of a blocking RPC
-    // call use it too, because they play the same role as the URL of a blocking HTTP query.
-    let budget = &context.home.budgets.targets;
-    let reservation = count_arguments(budget, context.peer.address, arguments.len())?;
+    let url_budget = &context.home.budgets.targets;
+    let reservation = count_arguments(url_budget, context.peer.address, arguments.len())?;
     Ok(held(arguments.to_vec(), reservation))
 }
 
@@ -193,10 +189,8 @@ async fn decode_and_run(
     } else {
         (&context.home.budgets.bodies, BODY_BYTES_FREE)
     };
-    // If the raw bytes of the call's arguments are large, they have already been charged to a
-    // memory budget. The lists and maps decoded from them take another `items_bytes`. Amounts up to
-    // `bytes_free` are too small to track. Charge a larger amount to the budget until the reply is
-    // ready.
+    // The lists and maps decoded from the arguments take `items_bytes` on top of the raw bytes.
+    // Charge that memory until the reply is ready, unless it is too small to track.
     let _reservation = if items_bytes > bytes_free {
         Some(count_arguments(budget, context.peer.address, items_bytes)?)
     } else {
@@ -205,8 +199,7 @@ async fn decode_and_run(
     reply.await
 }
 
-/// Runs a write. If the cluster is in standby (a mode that refuses writes), retries the write for
-/// up to `HOLD_TIME_MAX`.
+/// Runs a write. While the cluster is in standby, retries the write for up to `HOLD_TIME_MAX`.
 async fn run_write(
     method: &'static Method,
     context: &Context,
@@ -238,26 +231,19 @@ async fn run_blocking(
         biased;
         result = run(method, context, arguments) => match result {
             // This cluster has no leader, and Consul's servers may have replaced it during a
-            // migration. A "no leader" error normally makes a Consul agent retry on another server.
-            // But after a call that has blocked for long, the agent would pass the error to its
-            // application instead. So answer this call with a stale read, below. The agent's next
-            // call then gets the error without a long wait, and is retried elsewhere.
+            // migration. Fall through to the stale read below.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },
-        // Stop waiting when `serving` becomes false, which means that this server has stopped
-        // serving Consul's agents. `wait_for` also returns if the channel's sender is dropped. That
-        // is not a change of `serving`, so the pattern `true` ignores it.
+        // This server has stopped serving Consul's agents. The pattern `true` ignores the other
+        // case in which `wait_for` returns: that the channel's sender is dropped.
         true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
     }
 
-    // While this blocking call was waiting, this server stopped serving Consul's agents. The agent
-    // should move to another server, which a "no leader" error normally makes it do. But a Consul
-    // agent does not retry a call that has already taken a long time, and would pass the error on
-    // to its application. So answer this call at once, with a stale read.
-    //
-    // When the agent sends its next call, that call gets the error without a long wait, and the
-    // agent retries it on another server.
+    // The Consul agent should move to another server, which a "no leader" error normally makes it
+    // do. But after a call that has blocked for long, it would pass that error on to its
+    // application. So answer with a stale read. The agent's next call gets the error without a long
+    // wait, and is retried elsewhere.
     context.options.max_query_time = SHORTEST_WAIT;
     context.options.allow_stale = true;
     context.options.require_consistent = false;

@@ -71,9 +71,8 @@ impl<'a> RouteRequest<'a> {
             query,
             body,
         };
-        // The request is always handed to this server's own HTTP API. If the RPC call is meant for
-        // another datacenter, add the `dc` parameter, so that the HTTP API forwards the request
-        // there.
+        // This server's own HTTP API receives the request. The `dc` parameter makes it forward the
+        // request to another datacenter.
         if context.api.membership.is_remote {
             request.param("dc", &context.options.datacenter)
         } else {

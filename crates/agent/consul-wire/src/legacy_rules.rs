@@ -19,12 +19,8 @@ use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, Token
 use crate::msgpack::RawBytes;
 use crate::{Reply, RpcError};
 
-/// The maximum number of exact-name rules in a token that can be converted to Consul's legacy ACL
-/// format. The limit keeps the converted rules from growing too large.
-///
-/// The legacy format has only prefix rules. A rule for exactly `web` therefore becomes a rule for
-/// the prefix `web`, plus 256 rules that cancel it for longer names: `weba`, `webb` and so on, for
-/// every possible byte. Together they take about 10 KiB.
+/// The most exact-name rules that a token may have to be converted. Each of them becomes 257 prefix
+/// rules in the legacy form, which together take about 10 KiB.
 const EXACT_RULES_MAX: usize = 256;
 
 #[derive(Serialize)]
@@ -61,8 +57,7 @@ struct LegacyPolicy {
 ///
 /// # Errors
 /// Fails if access control is off, or if the token has more than `EXACT_RULES_MAX` rules for exact
-/// names. The legacy format needs 257 prefix rules to express each of those, so the reply would be
-/// too large.
+/// names, which would make the reply too large.
 pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError> {
     let verdicts = Verdicts::new(permissions.rules().ok_or(Denial::Disabled)?)?;
     let id = format!("{:016x}", permissions.fingerprint());
@@ -93,19 +88,12 @@ pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError
     })
 }
 
-/// Holds a token's ACL policies, and translates them to Consul's legacy format, which has only
-/// prefix rules.
-///
-/// A rule for exactly the name `web` has to become a rule for the prefix `web`. But that prefix
-/// also matches longer names, which the original rule did not. So we add rules for the prefixes
-/// `weba`, `webb` and so on, one for each possible byte. The longest matching prefix wins, so these
-/// rules give the longer names their original access back.
-///
-/// `by_all_rules` computes the access for `web` itself. `by_prefixes`, which ignores the token's
-/// exact-name rules, computes the access for the added prefixes.
+/// Decides which access a token's ACL policies grant to each prefix in the legacy form.
 struct Verdicts<'a> {
     policies: &'a [NamedRules],
+    /// Decides the access for a name that has an exact rule, such as `web`.
     by_all_rules: Authorizer,
+    /// Ignores the token's exact-name rules. Decides the access for other prefixes, such as `weba`.
     by_prefixes: Authorizer,
 }
 
@@ -127,11 +115,7 @@ impl<'a> Verdicts<'a> {
         })
     }
 
-    /// Converts the token's rules for one kind of resource to Consul's legacy format, which has
-    /// only prefix rules. The result is sorted by prefix.
-    ///
-    /// A rule for exactly `web` becomes a rule for the prefix `web`, plus rules for `weba`, `webb`
-    /// and so on, which cancel it for longer names.
+    /// Converts the token's rules for one kind of resource to prefix rules, sorted by prefix.
     fn rules(&self, resource: Resource) -> Vec<PrefixRule> {
         // The empty prefix matches every name, so its rule states the default access.
         let mut prefixes = vec![Vec::new()];
@@ -154,13 +138,8 @@ impl<'a> Verdicts<'a> {
 
         let mut rules = Vec::with_capacity(prefixes.len());
         for prefix in prefixes {
-            // Each `prefix` becomes one rule in Consul's legacy format, in which the longest
-            // matching prefix wins. If the token has a rule for exactly the name `web`, then
-            // `prefixes` contains `web`, and also `web` followed by each possible byte.
-            //
-            // The prefix `web` therefore wins only for the name `web` itself, and its access level
-            // must take the exact-name rule into account. For a prefix such as `weba`, only the
-            // token's prefix rules count.
+            // The longest matching prefix wins. An exact name such as `web` has all its one-byte
+            // extensions in `prefixes`, so its prefix rule applies only to `web` itself.
             let authorizer = if exact_names.contains(prefix.as_slice()) {
                 &self.by_all_rules
             } else {

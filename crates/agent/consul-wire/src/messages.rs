@@ -49,13 +49,9 @@ pub struct MessageReader<R> {
 }
 
 /// The memory that is reserved for one large MessagePack value while it is read from the network.
-/// The reservation comes from a budget that all incoming requests share, which limits their total
-/// memory.
 struct BudgetShare {
     reservation: Reservation,
-    /// Measures how fast the peer sends its message. If the peer is slow and other requests need
-    /// the memory, the memory budget revokes `reservation`, and signals that through this
-    /// `Transfer`.
+    /// Measures how fast the peer sends, and signals when the budget revokes `reservation`.
     transfer: Arc<Transfer>,
 }
 
@@ -98,14 +94,9 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
             if let Some(len) = complete_len {
                 let rest = self.buffer.split_off(len);
                 let value = std::mem::replace(&mut self.buffer, rest);
-                return Ok(match (refusal, memory) {
-                    (Some(refusal), _) => Err(refusal),
-                    (None, None) => Ok(value.into()),
-                    (None, Some(BudgetShare { reservation, .. })) => {
-                        reservation.client_is_done();
-                        // The memory stays reserved until the returned bytes are dropped.
-                        Ok(held(value, reservation))
-                    }
+                return Ok(match refusal {
+                    Some(refusal) => Err(refusal),
+                    None => Ok(with_reservation(value, memory)),
                 });
             }
 
@@ -116,6 +107,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 }
             }
             if refusal.is_some() {
+                // Throw away what has arrived of the refused value, and release its memory.
                 scanner.discard(&mut self.buffer);
                 self.buffer.shrink_to_fit();
                 memory = None;
@@ -212,6 +204,16 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         })
         .await
     }
+}
+
+/// Converts a value that has fully arrived. Its share of the memory budget, if it has one, stays
+/// reserved until the returned bytes are dropped.
+fn with_reservation(value: Vec<u8>, memory: Option<BudgetShare>) -> Bytes {
+    let Some(BudgetShare { reservation, .. }) = memory else {
+        return value.into();
+    };
+    reservation.client_is_done();
+    held(value, reservation)
 }
 
 /// Wraps an error in an `io::Error` of the kind `InvalidData`.

@@ -100,7 +100,7 @@ fn respond(
     transport: Transport,
     source: &Source,
     shuffler: &mut Shuffler,
-    mut record_cache: Option<&mut RecordSets>,
+    record_cache: Option<&mut RecordSets>,
 ) -> (Option<u16>, Response) {
     let request = match request::parse(packet) {
         Ok(request) => request,
@@ -120,9 +120,8 @@ fn respond(
         return (None, Response::Answer(bytes));
     }
 
-    if !is_cacheable(&request, limits, source) {
-        record_cache = None;
-    }
+    let may_use_cache = is_cacheable(&request, limits, source);
+    let mut record_cache = record_cache.filter(|_| may_use_cache);
     if let Some(cache) = &mut record_cache
         && let Some(bytes) = cache.answer(&request, limits, source, shuffler)
     {

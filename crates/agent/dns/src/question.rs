@@ -15,6 +15,11 @@ use tribune_state::{NodeName, ServiceName};
 
 use super::wire::Name;
 
+/// The labels that mark services, nodes, addresses and prepared queries.
+const KINDS: [&str; 7] = [
+    "service", "ingress", "connect", "virtual", "node", "addr", "query",
+];
+
 /// What a name stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
@@ -58,7 +63,7 @@ pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
         .map(|label| String::from_utf8_lossy(label).to_lowercase())
         .collect();
     let labels: Vec<&str> = lowercase.iter().map(String::as_str).collect();
-    if let Some(lookup) = reverse(&labels) {
+    if let Some(lookup) = parse_reverse(&labels) {
         let domain = config.dns.domain.trim_end_matches('.').to_owned();
         return Some(LocalName {
             lookup,
@@ -68,7 +73,7 @@ pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
     }
     let alt_domain = Some(&config.dns.alt_domain).filter(|domain| !domain.is_empty());
     let domains = std::iter::once(&config.dns.domain).chain(alt_domain);
-    // If the name is in both domains, the longer domain wins.
+    // If the name is in both domains, the longer domain wins: it has fewer labels before it.
     let prefix_len = domains
         .filter_map(|domain| labels_before(&labels, domain))
         .min()?;
@@ -82,7 +87,7 @@ pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
     // A label that contains a dot would be mistaken for two labels, so such a name is unknown.
     let is_plain = prefix.iter().all(|label| !label.contains('.'));
     let lookup = if is_plain {
-        forward(prefix, config)
+        parse_forward(prefix, config)
     } else {
         None
     };
@@ -131,7 +136,7 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
 /// `db.service.consul` does not.
 ///
 /// `labels` are the name's labels without the domain. The caller must already have checked that
-/// they are valid, by parsing them with the function [`forward`].
+/// they are valid, by parsing them with the function `parse_forward`.
 fn has_datacenter(labels: &[&str]) -> bool {
     // The datacenter, if any, comes last. So there is none if the last label is a keyword such as
     // `service` or `node`. A name with only two labels, such as `_web._tcp`, has no room for one
@@ -157,41 +162,36 @@ fn labels_before(labels: &[&str], domain: &str) -> Option<usize> {
 }
 
 /// Parses a name that is not a reverse name. `labels` are in lower case, without the domain.
-fn forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
+fn parse_forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
     let is_local = |name: &str| is_same_datacenter(name, &config.node.datacenter);
     let elsewhere =
         |datacenter: &str, lookup: Lookup| Lookup::Elsewhere(datacenter.to_owned(), lookup.into());
     match labels {
-        _ if ends_with_kind(labels) => of_kind(labels),
+        _ if ends_with_kind(labels) => parse_by_kind(labels),
         // A name with the agent's own datacenter, such as `db.service.east` or
         // `db.service.east.dc`.
         [rest @ .., datacenter, "dc"] | [rest @ .., datacenter]
             if ends_with_kind(rest) && is_local(datacenter) =>
         {
-            of_kind(rest)
+            parse_by_kind(rest)
         }
         // A name with another datacenter, such as `db.service.west` or `db.service.west.dc`.
         [rest @ .., datacenter, "dc"] | [rest @ .., datacenter] if ends_with_kind(rest) => {
-            Some(elsewhere(datacenter, of_kind(rest)?))
+            Some(elsewhere(datacenter, parse_by_kind(rest)?))
         }
-        [service, tag] => rfc2782(service, tag),
-        [service, tag, datacenter] if is_local(datacenter) => rfc2782(service, tag),
-        [service, tag, datacenter] => Some(elsewhere(datacenter, rfc2782(service, tag)?)),
+        [service, tag] => parse_rfc2782(service, tag),
+        [service, tag, datacenter] if is_local(datacenter) => parse_rfc2782(service, tag),
+        [service, tag, datacenter] => Some(elsewhere(datacenter, parse_rfc2782(service, tag)?)),
         _ => None,
     }
 }
 
-/// The labels that mark services, nodes, addresses and prepared queries.
-const KINDS: [&str; 7] = [
-    "service", "ingress", "connect", "virtual", "node", "addr", "query",
-];
-
 /// Parses labels that end with the kind of lookup, such as `service` or `node`.
-fn of_kind(labels: &[&str]) -> Option<Lookup> {
+fn parse_by_kind(labels: &[&str]) -> Option<Lookup> {
     let (kind, rest) = labels.split_last()?;
     match (*kind, rest) {
         ("service", [service, tag]) if service.starts_with('_') && tag.starts_with('_') => {
-            rfc2782(service, tag)
+            parse_rfc2782(service, tag)
         }
         ("service", [tag @ .., service]) => Some(Lookup::Service {
             service: (*service).into(),
@@ -210,13 +210,13 @@ fn of_kind(labels: &[&str]) -> Option<Lookup> {
             .strip_prefix('_')
             .map(|name| Lookup::Prepared(name.to_owned())),
         ("query", [_, ..]) => Some(Lookup::Prepared(rest.join("."))),
-        ("addr", [hex]) => address(hex).map(Lookup::Address),
+        ("addr", [hex]) => parse_hex_address(hex).map(Lookup::Address),
         _ => None,
     }
 }
 
 /// Parses the RFC 2782 form `_service._tag`, in which the tag `tcp` means no tag.
-fn rfc2782(service: &str, tag: &str) -> Option<Lookup> {
+fn parse_rfc2782(service: &str, tag: &str) -> Option<Lookup> {
     let service = service.strip_prefix('_')?;
     let tag = tag.strip_prefix('_')?;
     if service.is_empty() {
@@ -231,7 +231,7 @@ fn rfc2782(service: &str, tag: &str) -> Option<Lookup> {
 }
 
 /// Parses an IPv4 address from 8 hexadecimal digits, or an IPv6 address from 32.
-fn address(hex: &str) -> Option<IpAddr> {
+fn parse_hex_address(hex: &str) -> Option<IpAddr> {
     if !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
@@ -251,7 +251,7 @@ pub fn address_label(address: IpAddr) -> String {
 }
 
 /// Parses a name under `in-addr.arpa` or `ip6.arpa`. Returns `None` for any other name.
-fn reverse(labels: &[&str]) -> Option<Lookup> {
+fn parse_reverse(labels: &[&str]) -> Option<Lookup> {
     let found = match labels {
         [rest @ .., "in-addr", "arpa"] => reverse_v4(rest).map(IpAddr::V4),
         [rest @ .., "ip6", "arpa"] => reverse_v6(rest).map(IpAddr::V6),
@@ -268,7 +268,7 @@ fn reverse_v4(labels: &[&str]) -> Option<Ipv4Addr> {
 fn reverse_v6(labels: &[&str]) -> Option<Ipv6Addr> {
     let digits: String = labels.iter().rev().copied().collect();
     let is_exact = labels.len() == 32 && labels.iter().all(|label| label.len() == 1);
-    match address(&digits) {
+    match parse_hex_address(&digits) {
         Some(IpAddr::V6(address)) if is_exact => Some(address),
         _ => None,
     }

@@ -1,10 +1,10 @@
 //! A cache of the encoded records of services that clients ask for over UDP.
 //!
-//! A service changes far less often than clients ask for it. So its records are found and encoded
-//! once, and each answer only draws some of them, in a new random order. An SRV answer also
-//! carries additional records for the host that it points to: the host's address and TXT records.
-//! Records are stored without their owner name, which each answer fills in as a compression
-//! pointer.
+//! A service changes far less often than clients ask for it. So `insert` encodes its records once,
+//! and `answer` only draws some of them in a new random order, which spreads the load over the
+//! instances. An SRV answer also carries additional records for the *host* that it points to: its
+//! address and TXT records. Records are stored without their owner name, which each answer fills in
+//! as a compression pointer.
 //!
 //! Invariant: a cached answer is one that `lookup` and `wire` could produce now.
 
@@ -19,6 +19,20 @@ use tribune_state::{Caller, Index, Query};
 use super::request::Request;
 use super::wire::{Code, Data, HEADER_BYTES, Limits, POINTER_TAG, Record, Reply, Writer};
 use super::{Shuffler, Source};
+
+/// The size of the cache, which is enough for the addresses of 50,000 instances.
+const RECORD_SETS_BYTES_MAX: usize = 8 << 20;
+/// The memory that a cached set takes in addition to its records.
+const SET_FIXED_BYTES: usize = 1 << 10;
+/// The memory that a cached record takes in addition to its encoded bytes.
+const RECORD_FIXED_BYTES: usize = 48;
+/// A cached set expires after this time even if its index is unchanged. A client agent may switch
+/// to another cluster, in which the same index stands for different records.
+const AGE_S_MAX: u32 = 10;
+/// The size of a compression pointer, which stands for a name earlier in the message.
+const POINTER_BYTES: usize = 2;
+/// The offset of the target name in an SRV record whose owner name is a compression pointer.
+const SRV_TARGET_OFFSET: usize = 18;
 
 /// The cached record sets, keyed by the name and type of the question.
 #[derive(Default)]
@@ -57,8 +71,7 @@ struct EncodedAnswer {
     host: usize,
 }
 
-/// One of a service's cached records, chosen for a reply. Each reply chooses its records at random,
-/// to spread the load over the instances.
+/// One of a service's cached records, chosen at random for a reply.
 struct Drawn {
     /// The position of the record in `RecordSet::answers`.
     position: usize,
@@ -123,9 +136,8 @@ impl RecordSets {
         let mut hosts: Vec<Vec<Vec<u8>>> = Vec::new();
         let mut host_positions = BTreeMap::new();
         for (record, additional) in &reply.answers {
-            // `hosts` stores the additional records once for each distinct SRV target, and
-            // `host_positions` maps a target to its index in `hosts`. Answers of other types have
-            // no additional records. They all use the key `None`, which leads to an empty list.
+            // Additional records are stored once for each SRV target. Answers of other types have
+            // none, and share the empty list under the key `None`.
             let target = match &record.data {
                 Data::Srv { target, .. } => Some(target),
                 _ => None,
@@ -140,15 +152,6 @@ impl RecordSets {
             });
         }
 
-        let mut bytes = SET_FIXED_BYTES + size_of_val(basis.instances.as_slice());
-        // Add the size of the query twice: once for the query itself, and once as an estimate for
-        // the DNS name in the cache key.
-        bytes += 2 * tribune_state::codec::encoded_bytes(&basis.query);
-        let answer_records = answers.iter().map(|answer| &answer.record);
-        for record in answer_records.chain(hosts.iter().flatten()) {
-            bytes += record.len() + RECORD_FIXED_BYTES;
-        }
-
         let set = RecordSet {
             basis,
             config: source.config.clone(),
@@ -157,6 +160,7 @@ impl RecordSets {
             answers,
             hosts,
         };
+        let bytes = set.memory_bytes();
         self.set_key(request);
         self.sets.insert(self.key.clone(), set, bytes);
     }
@@ -169,13 +173,26 @@ impl RecordSets {
 }
 
 impl RecordSet {
+    /// Estimates the memory that this set takes in the cache.
+    fn memory_bytes(&self) -> usize {
+        let mut bytes = SET_FIXED_BYTES + size_of_val(self.basis.instances.as_slice());
+        // Add the size of the query twice: once for the query itself, and once as an estimate for
+        // the DNS name in the cache key.
+        bytes += 2 * tribune_state::codec::encoded_bytes(&self.basis.query);
+        let answer_records = self.answers.iter().map(|answer| &answer.record);
+        for record in answer_records.chain(self.hosts.iter().flatten()) {
+            bytes += record.len() + RECORD_FIXED_BYTES;
+        }
+        bytes
+    }
+
     /// Picks instances at random, until it has up to `answers_max` different answer records.
     fn draw(&mut self, answers_max: usize, shuffler: &mut Shuffler) -> Vec<Drawn> {
         let answers_max = answers_max.min(self.answers.len());
-        // `seen` marks what has already been picked for this DNS reply, so that no record appears
-        // twice. To save an allocation, it holds both kinds of flags: first one for each entry of
-        // `self.answers`, and then one for each entry of `self.hosts`.
+        // Mark the answers and hosts that have been picked, so that no record appears twice. Both
+        // lists of flags share one allocation.
         let mut seen = vec![false; self.answers.len() + self.hosts.len()];
+        let (seen_answers, seen_hosts) = seen.split_at_mut(self.answers.len());
         let mut drawn = Vec::with_capacity(answers_max);
         let mut undrawn = self.basis.instances.as_mut_slice();
         while drawn.len() < answers_max {
@@ -185,9 +202,9 @@ impl RecordSet {
             let Some(answer) = self.answers.get(position) else {
                 continue;
             };
-            let is_new_answer = mark_seen(&mut seen, position);
+            let is_new_answer = mark_seen(seen_answers, position);
             if is_new_answer {
-                let is_first_of_host = mark_seen(&mut seen, self.answers.len() + answer.host);
+                let is_first_of_host = mark_seen(seen_hosts, answer.host);
                 drawn.push(Drawn {
                     position,
                     is_first_of_host,
@@ -318,17 +335,3 @@ fn encode_without_owner(record: &Record) -> Vec<u8> {
     writer.record_after_owner(record);
     writer.out.to_vec()
 }
-
-/// The size of the cache, which is enough for the addresses of 50,000 instances.
-const RECORD_SETS_BYTES_MAX: usize = 8 << 20;
-/// The memory that a cached set takes in addition to its records.
-const SET_FIXED_BYTES: usize = 1 << 10;
-/// The memory that a cached record takes in addition to its encoded bytes.
-const RECORD_FIXED_BYTES: usize = 48;
-/// A cached set expires after this time even if its index is unchanged. A client agent may switch
-/// to another cluster, in which the same index stands for different records.
-const AGE_S_MAX: u32 = 10;
-/// The size of a compression pointer, which stands for a name earlier in the message.
-const POINTER_BYTES: usize = 2;
-/// The offset of the target name in an SRV record whose owner name is a compression pointer.
-const SRV_TARGET_OFFSET: usize = 18;

@@ -42,10 +42,8 @@ const CONNECTIONS_MAX: usize = 512;
 /// Limits the requests that wait for the cluster at the same time. At the limit, the oldest request
 /// of the client that has the most is dropped without an answer.
 const WAITING_REQUESTS_MAX: usize = 512;
-/// The number of TCP connections and of requests that wait for the servers is limited. At the
-/// limit, a new one takes the place of an existing one. This is the minimum age at which an
-/// existing one may be dropped in that way. It is zero, so a new one never has to be refused for
-/// lack of an old enough one.
+/// The age at which a TCP connection or a waiting request may be dropped to make room for a new
+/// one. It is zero, so that the new one is not refused for lack of an old enough one.
 const NO_EVICTION_DELAY: Duration = Duration::ZERO;
 /// How long a request may wait for the cluster. Resolvers ask again after this time.
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
@@ -108,11 +106,8 @@ impl Responder {
         let age = Duration::from_millis(contact.last_contact_ms);
         let allows_age = config.dns.allow_stale && age <= config.dns.stale_max;
         let is_too_old = is_stale && !allows_age;
-        // Decide whether the agent's catalog data is too outdated for DNS answers. There are two
-        // cases:
-        // - The datacenter is migrating from or to Consul, and Consul's servers may be in charge.
-        //   They may then have accepted writes that this cluster lacks.
-        // - There is no leader, and the data is older than the DNS settings allow.
+        // A cluster is superseded if Consul's servers may be in charge during a migration. They may
+        // then have accepted writes that this cluster lacks.
         let outdated = if self.cluster.is_superseded() {
             Some(Outdated::Superseded)
         } else {
@@ -155,10 +150,8 @@ impl Responder {
                 &self.domain_query_times
             };
             times.record_time(began.elapsed());
-            // Count the answer as stale if this datacenter has no leader. Skip the count if the
-            // lookup had to ask the servers about a datacenter in the DNS name, such as `dc2` in
-            // `web.service.dc2.consul`. That answer may come from another datacenter, about which
-            // `is_stale` says nothing.
+            // `is_stale` says only that this datacenter has no leader. So do not count the answer
+            // to a name such as `web.service.dc2.consul`, which may come from another one.
             if source.is_stale && source.fetched.datacenters.is_empty() {
                 self.stale_answers.incr();
             }
@@ -202,10 +195,6 @@ impl Responder {
             subnet,
         }) = response
         {
-            // Only a limited number of DNS requests may wait for the servers at once, and each of
-            // them holds a slot. Requests that need data from another datacenter take their slot
-            // from a separate pool. Otherwise an unresponsive datacenter could use up the slots for
-            // local requests.
             let is_remote = needs.iter().any(Need::is_remote);
             let slots = if is_remote {
                 &self.remote_waiters
@@ -213,9 +202,8 @@ impl Responder {
                 &self.local_waiters
             };
             let slot = slots.take(client, CancellationToken::new());
-            // `is_optional` means that the answer is already usable, and the missing data would
-            // only add the addresses of SRV targets. In that case, wait less long for the servers
-            // than for data that the answer requires.
+            // Optional data would only add the addresses of SRV targets to a usable answer, so wait
+            // less long for it.
             let wait_max = if is_optional {
                 ALL_WAIT_MAX
             } else {
@@ -224,8 +212,7 @@ impl Responder {
             let deadline = began + wait_max;
             let fetch = |need| self.fetch(need, subnet.unwrap_or(client), deadline);
             let fetches = join_all(needs.into_iter().map(fetch));
-            // The number of requests that may wait for the servers is limited. If a newer request
-            // takes this one's slot, `slot.ended` is cancelled and no answer is sent.
+            // If a newer request takes this one's slot, no answer is sent.
             for result in slot.ended.run_until_cancelled(fetches).await? {
                 fetched.add(result);
             }
@@ -251,9 +238,8 @@ impl Responder {
         match need {
             Need::Datacenter(label) => {
                 let scope = timeout_at(deadline, self.resolve_label(&label)).await;
-                // If we could not find out in time whether a datacenter called `label` exists,
-                // assume that it does. Otherwise a slow server would make the agent answer NXDOMAIN
-                // for a valid name.
+                // After a timeout, assume that the datacenter exists. Otherwise a slow server would
+                // make the agent answer NXDOMAIN for a valid name.
                 let scope = scope.unwrap_or_else(|_| Some(Scope::Remote(label.clone())));
                 fetched.datacenters.insert(label, scope);
             }
@@ -365,11 +351,8 @@ impl Responder {
             _ => or_anonymous(&caller, ask).await,
         };
         match outcome {
-            // The server has run the prepared query. It uses the variant `ExecutedForWatch` for DNS
-            // too, because that variant also lists the datacenters that the query tried, in
-            // `dependencies.targets`. Each comes with the Raft index of its response, or `None` if
-            // it did not respond. If one did not respond and no instances were found, report a
-            // failure instead of an empty result.
+            // Servers reply to DNS with `ExecutedForWatch` too, because it lists the datacenters
+            // that the query tried. One that did not respond has no Raft index.
             Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
                 let has_unanswered_target = dependencies
                     .targets

@@ -1,6 +1,10 @@
 //! Rules about the agent's cluster: bootstrap, data directory, and the agents to join.
 //!
-//! Each check adds to `Findings`: `rule` records an error, and `warn` a warning.
+//! `role`, `gossip` and `check_allowed_networks` run first. `refuse_unsupported` runs last, and
+//! works out whether the agent must connect to others, and so needs files for TLS.
+//!
+//! Each check adds to `Findings`: `rule` records an error, and `warn` a warning. `host.is_local` is
+//! true if the agent itself loads the configuration, and false for `tribune validate`.
 
 use std::cell::OnceCell;
 use std::net::IpAddr;
@@ -14,12 +18,26 @@ use crate::listen_addresses::cloud::CloudJoin;
 use crate::runtime::{Host, JoinConfig, NetworkConfig, RoleConfig, RuntimeConfig};
 use crate::settings::Settings;
 
+/// The limit for the multiplier of Raft's timeouts. Above it, elections take minutes.
+const RAFT_MULTIPLIER_MAX: i64 = 10;
+
 /// Checks the settings of the agent's role, and sets the defaults that depend on that role.
 pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &mut Findings) {
-    bootstrap(role, settings, findings);
+    check_bootstrap(role, settings, findings);
     if role.is_keeper && role.server {
         findings.warn("keeper has no effect on a server: set it on client agents".to_owned());
     }
+    check_data_dir(role, settings, host, findings);
+    check_raft(settings, findings);
+    if !settings.is_set("leave_on_terminate") {
+        role.leave_on_terminate = !role.server;
+    }
+    if !settings.is_set("skip_leave_on_interrupt") {
+        role.skip_leave_on_interrupt = role.server;
+    }
+}
+
+fn check_data_dir(role: &RoleConfig, settings: &Settings, host: Host, findings: &mut Findings) {
     if settings.is_dev()
         && let Some(dir) = &role.data_dir
     {
@@ -38,6 +56,9 @@ pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &m
         }
         _ => {}
     }
+}
+
+fn check_raft(settings: &Settings, findings: &mut Findings) {
     let version: i64 = settings.get("raft_protocol");
     if version != 3 {
         findings.rule(format!("raft_protocol cannot be {version}. Must be 3"));
@@ -49,16 +70,10 @@ pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &m
              {RAFT_MULTIPLIER_MAX}"
         ));
     }
-    if !settings.is_set("leave_on_terminate") {
-        role.leave_on_terminate = !role.server;
-    }
-    if !settings.is_set("skip_leave_on_interrupt") {
-        role.skip_leave_on_interrupt = role.server;
-    }
 }
 
 /// Checks that `bootstrap` and `bootstrap_expect` fit each other and the agent's role.
-fn bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findings) {
+fn check_bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findings) {
     let expect = role.bootstrap_expect;
     let dev = settings.is_dev();
     // A value of the wrong type has already been reported, and must not cause further errors.
@@ -195,34 +210,39 @@ fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, finding
     } else {
         find_other_server(config, settings, host)
     };
-    let mut bootstrap_keys = Vec::new();
-    if config.role.bootstrap {
-        bootstrap_keys.push("bootstrap");
-    }
-    if expect == 1 {
-        bootstrap_keys.push("bootstrap_expect");
-    }
-    if !bootstrap_keys.is_empty()
-        && let Some(OtherServer { target, .. }) = &other_server
-    {
-        let keys = bootstrap_keys.join(" and ");
-        findings.warn(format!(
-            "retry_join = {target:?}: this server starts a cluster of its own if it has no \
-             data yet; to join one, remove {keys}"
-        ));
+    if let Some(other) = &other_server {
+        warn_if_bootstrapping(&config.role, &other.target, findings);
     }
 
     let bootstraps_alone = config.dev || config.role.bootstrap || expect == 1;
     let joins_other_server = other_server.is_some_and(|other| other.is_known);
-    // Missing TLS files are an error if this server must connect to other servers, which is the
-    // case if it cannot bootstrap a cluster alone. Draw that conclusion only if the agent itself is
-    // loading the configuration (`is_local`). `tribune validate` may not have been given the flag
-    // or file that sets `bootstrap_expect`, and could reject a correct configuration.
+    // A server that cannot bootstrap alone must connect to other servers. `tribune validate` does
+    // not conclude that, because it may not have been given the flag or file that sets
+    // `bootstrap_expect`, and could reject a correct configuration.
     let waits_for_others = host.is_local && !bootstraps_alone;
-    // Check that the files for TLS between agents are configured. A missing file is an error if
-    // this server has to connect to other servers, and is otherwise only a warning.
+    // A missing TLS file is an error if this server has to connect to other servers, and is
+    // otherwise only a warning.
     let needs_others = joins_other_server || expect > 1 || waits_for_others;
     certificates::between_agents(config, settings, needs_others, findings);
+}
+
+/// Warns if a server that is told to join `target` would start a cluster of its own.
+fn warn_if_bootstrapping(role: &RoleConfig, target: &str, findings: &mut Findings) {
+    let mut bootstrap_keys = Vec::new();
+    if role.bootstrap {
+        bootstrap_keys.push("bootstrap");
+    }
+    if role.bootstrap_expect == 1 {
+        bootstrap_keys.push("bootstrap_expect");
+    }
+    if bootstrap_keys.is_empty() {
+        return;
+    }
+    let keys = bootstrap_keys.join(" and ");
+    findings.warn(format!(
+        "retry_join = {target:?}: this server starts a cluster of its own if it has no \
+         data yet; to join one, remove {keys}"
+    ));
 }
 
 /// An entry of `retry_join` that does not refer to this server.
@@ -383,6 +403,3 @@ fn split_port(target: &str) -> (&str, Option<&str>) {
         _ => (target, None),
     }
 }
-
-/// The limit for the multiplier of Raft's timeouts. Above it, elections take minutes.
-const RAFT_MULTIPLIER_MAX: i64 = 10;

@@ -56,26 +56,12 @@ impl BalancerConfig {
     pub fn parse(block: &Json) -> Result<BalancerConfig, BalancerError> {
         let SplitBlock {
             front_door: front_door_settings,
-            rest: mut basic_settings,
+            rest: basic_settings,
         } = front_door::Settings::split(block)?;
-        // `LoadBalancer::parse` accepts `instance_ca_file` and related keys only with
-        // `instance_tls`. If only individual routes use TLS, turn `instance_tls` on for parsing and
-        // off again afterwards.
         let routes_may_use_tls = front_door_settings
             .as_ref()
             .is_some_and(may_choose_instance_tls);
-        let only_routes_have_tls = routes_may_use_tls
-            && matches!(
-                basic_settings.get("instance_tls"),
-                None | Some(Json::Bool(false))
-            );
-        if only_routes_have_tls && let Some(keys) = basic_settings.as_object_mut() {
-            keys.insert("instance_tls".to_owned(), true.into());
-        }
-        let mut balancer = LoadBalancer::parse(&basic_settings)?;
-        if only_routes_have_tls {
-            balancer.instance_tls = false;
-        }
+        let balancer = parse_basic_settings(basic_settings, routes_may_use_tls)?;
         check_filter(&balancer.filter)?;
         let Some(settings) = front_door_settings else {
             return Ok(BalancerConfig::Plain(balancer));
@@ -109,12 +95,30 @@ impl BalancerConfig {
     }
 }
 
+/// Parses the settings that plain balancers and front doors have in common.
+fn parse_basic_settings(
+    mut settings: Json,
+    routes_may_use_tls: bool,
+) -> Result<LoadBalancer, BalancerError> {
+    // `LoadBalancer::parse` accepts `instance_ca_file` and related keys only with `instance_tls`.
+    // If only individual routes use TLS, turn `instance_tls` on for parsing and off afterwards.
+    let is_tls_off = matches!(settings.get("instance_tls"), None | Some(Json::Bool(false)));
+    let only_routes_have_tls = routes_may_use_tls && is_tls_off;
+    if only_routes_have_tls && let Some(keys) = settings.as_object_mut() {
+        keys.insert("instance_tls".to_owned(), true.into());
+    }
+    let mut balancer = LoadBalancer::parse(&settings)?;
+    if only_routes_have_tls {
+        balancer.instance_tls = false;
+    }
+    Ok(balancer)
+}
+
 /// Converts a `load_balancer` block to JSON.
 ///
-/// There are two kinds of load balancer, each with its own parser. The parser for the kind with a
-/// route table accepts repeated inner blocks, so the values of a repeated key are collected into a
-/// list. The parser for the simpler kind does not expect such lists, so it gets only the last value
-/// of a repeated key.
+/// For a front door (a balancer with routes), the values of a repeated key are collected into a
+/// list, because its parser accepts repeated inner blocks. The parser of a plain balancer does not
+/// expect such lists, so it gets only the last value.
 pub(crate) fn to_json(block: &Value) -> Json {
     let plain = block.to_json();
     let with_blocks = block.to_json_with_blocks();

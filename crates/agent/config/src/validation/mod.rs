@@ -1,10 +1,12 @@
-//! The rules of a valid configuration, key by key. Rules about servers are in `cluster`, rules
-//! about listeners in `listen_addresses`. All rules run, so that one run reports all mistakes. The
-//! messages match Consul's wherever we have a recording.
+//! The rules of a valid configuration. `values` checks each value on its own, and `complete` checks
+//! the settings against each other. Rules about servers are in `cluster`, rules about listeners in
+//! `listen_addresses`. All rules run, so that one run reports all mistakes. The messages match
+//! Consul's wherever we have a recording.
 //!
 //! Mistakes are collected in `Findings`: `value` adds an error for a value that is invalid by
 //! itself, `rule` one for what a rule forbids, and `warn` a warning. The functions named
 //! `complete_*` also fill in defaults and normalise values.
+//!
 //! Source: transcripts/config/validate.txt, transcripts/cli/watch.txt.
 
 pub(crate) mod adjusted;
@@ -39,6 +41,13 @@ use super::settings::Settings;
 use super::{local_services, tls};
 use crate::keys_and_defaults::values::LogLevel;
 use crate::keys_and_defaults::{Guard, KeyType, Row};
+
+/// The length of a UUID in its usual form, with hyphens.
+const UUID_CHARS: usize = 36;
+
+/// The default size limit of an HTTP request head: 64 KiB for the longest allowed request target,
+/// plus 64 KiB for the headers. Many proxies allow less than that.
+pub const HEADER_BYTES_DEFAULT: usize = 128 * 1024;
 
 /// Checks each value on its own against the type of its key, such as duration or CIDR.
 pub fn values(settings: &Settings, findings: &mut Findings) {
@@ -123,6 +132,12 @@ fn check_choice(row: &Row, value: &Json, findings: &mut Findings) {
 /// Reports security settings that would not protect anything, either because they are incomplete or
 /// because this release does not implement them.
 fn check_ineffective_security(settings: &Settings, findings: &mut Findings) {
+    check_blocked_endpoints(settings, findings);
+    warn_of_unset_switches(settings, findings);
+    refuse_guarded_keys(settings, findings);
+}
+
+fn check_blocked_endpoints(settings: &Settings, findings: &mut Findings) {
     let content_path: String = settings.get("ui_config.content_path");
     let ui_path = format!("/{}/", content_path.trim_matches('/'));
     for path in settings.get::<Vec<String>>("http_config.block_endpoints") {
@@ -132,7 +147,10 @@ fn check_ineffective_security(settings: &Settings, findings: &mut Findings) {
             ));
         }
     }
+}
 
+/// Warns about keys that have no effect because the switch of their feature is not set.
+fn warn_of_unset_switches(settings: &Settings, findings: &mut Findings) {
     for (key, switch) in [
         ("audit.sink", "audit.enabled"),
         ("acl.tokens.initial_management", "acl.enabled"),
@@ -145,7 +163,10 @@ fn check_ineffective_security(settings: &Settings, findings: &mut Findings) {
             findings.warn(format!("{key} has no effect, since {switch} is not set"));
         }
     }
+}
 
+/// Refuses the keys that are turned on although the table of keys marks them as refused.
+fn refuse_guarded_keys(settings: &Settings, findings: &mut Findings) {
     for (row, value) in settings.rows() {
         if let Guard::Refused(advice) = row.guard
             && is_turned_on(value)
@@ -314,16 +335,16 @@ fn complete_node(node: &mut NodeConfig, host: Host, findings: &mut Findings) {
     if let Some(complaint) = metadata::complaint(&node.meta) {
         findings.rule(format!("node_meta invalid: {complaint}"));
     }
-    datacenter("datacenter", &mut node.datacenter, findings);
+    complete_datacenter("datacenter", &mut node.datacenter, findings);
     if node.primary_datacenter.is_empty() {
         node.primary_datacenter.clone_from(&node.datacenter);
     } else {
-        datacenter("primary_datacenter", &mut node.primary_datacenter, findings);
+        complete_datacenter("primary_datacenter", &mut node.primary_datacenter, findings);
     }
 }
 
 /// Converts the name of a datacenter to lower case, and checks its characters.
-fn datacenter(key: &str, name: &mut String, findings: &mut Findings) {
+fn complete_datacenter(key: &str, name: &mut String, findings: &mut Findings) {
     *name = name.to_lowercase();
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
     if name.is_empty() {
@@ -505,10 +526,3 @@ pub fn encryption_key(settings: &Settings, findings: &mut Findings) -> Vec<u8> {
     findings.rule(format!("encrypt has invalid key: {complaint}"));
     Vec::new()
 }
-
-/// The length of a UUID in its usual form, with hyphens.
-const UUID_CHARS: usize = 36;
-
-/// The default size limit of an HTTP request head: 64 KiB for the longest allowed request target,
-/// plus 64 KiB for the headers. Many proxies allow less than that.
-pub const HEADER_BYTES_DEFAULT: usize = 128 * 1024;

@@ -1,6 +1,8 @@
 //! Serves the calls of one stream, one after the other. For each call, the agent sends a header and
-//! the arguments, and the server sends a header and the reply. Most connections carry many
-//! streams, which yamux multiplexes over one socket.
+//! the arguments, and the server sends a header and the reply. Most connections carry many streams,
+//! which yamux multiplexes over one socket.
+//!
+//! `serve_next` reads and runs one call, `report` logs it, and `send` writes its reply.
 //!
 //! Invariant: every call whose header can be read gets a reply, unless it is a blocking call and
 //! the agent closes the stream first.
@@ -143,22 +145,13 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
         // This guard marks the call as in progress until the function returns.
         let _unanswered = self.connection.calls.token();
 
-        // Read the call's header. The first `?` returns if the stream breaks, and the second if the
-        // header is too large. No error reply is sent in either case, because a reply can only be
+        // A broken stream or an oversized header gets no error reply, because a reply can only be
         // built from the call's header.
-        let header_bytes = self
-            .reader
-            .value(HEADER_BYTES_MAX)
-            .await?
-            .map_err(invalid)?;
+        let header_within_limit = self.reader.value(HEADER_BYTES_MAX).await?;
+        let header_bytes = header_within_limit.map_err(invalid)?;
         let header: Header = msgpack::decode(&header_bytes).map_err(invalid)?;
-        // Limit the size of the call's arguments. A peer that connects to request its first
-        // certificate is not authenticated yet, so it may send only a small message.
-        let bytes_max = if peer.purpose == Purpose::Certificate {
-            BODY_BYTES_FREE
-        } else {
-            ARGUMENTS_BYTES_MAX
-        };
+
+        let bytes_max = arguments_bytes_max(peer);
         let arguments = match self.reader.value(bytes_max).await {
             // After malformed MessagePack, the start of the next call cannot be found. The agent
             // gets the error, and the stream is closed.
@@ -207,6 +200,16 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
     }
 }
 
+/// Returns the size limit for a call's arguments. A peer that connects to request its first
+/// certificate is not authenticated yet, so it may send only a small message.
+fn arguments_bytes_max(peer: &Peer) -> usize {
+    if peer.purpose == Purpose::Certificate {
+        BODY_BYTES_FREE
+    } else {
+        ARGUMENTS_BYTES_MAX
+    }
+}
+
 /// Logs a finished call. If its method was unknown, or its arguments were malformed or too large,
 /// this also logs a warning and counts an unreadable request in the metrics. A refusal to sign a
 /// certificate is logged too, and recorded in the list of refused agents.
@@ -229,15 +232,7 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, start
             (Warning::Arguments, "with arguments that are too large")
         }
         Some(RpcError::Uncertified(reason)) => {
-            let refused = &port.handle.api().membership.lan.refused;
-            if peer.purpose == Purpose::Certificate {
-                refused.note_uncertified(from.ip());
-            } else {
-                refused.note_unrenewed(from.ip());
-            }
-            let reason = reason.replace(char::is_control, " ");
-            let text = format!("refused to sign a certificate for a Consul agent: {reason:.512}");
-            port.warn(Warning::Uncertified, from.ip(), &text);
+            report_uncertified(port, peer, reason);
             return;
         }
         _ => return,
@@ -248,6 +243,20 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, start
         from.ip(),
         &format!("a Consul agent called {method:?}, {problem}"),
     );
+}
+
+/// Records and logs that this server has refused to sign an agent's certificate.
+fn report_uncertified(port: &Port, peer: &Peer, reason: &str) {
+    let from = peer.address;
+    let refused = &port.handle.api().membership.lan.refused;
+    if peer.purpose == Purpose::Certificate {
+        refused.note_uncertified(from.ip());
+    } else {
+        refused.note_unrenewed(from.ip());
+    }
+    let reason = reason.replace(char::is_control, " ");
+    let text = format!("refused to sign a certificate for a Consul agent: {reason:.512}");
+    port.warn(Warning::Uncertified, from.ip(), &text);
 }
 
 /// Sends the header and the reply of a call. An error is sent in the header, with an empty reply.
@@ -321,16 +330,13 @@ async fn write_with_credit(
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
         let mut unused_permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
         let attempt = poll_fn(|context| {
-            // The permits allow this stream to queue bytes on the connection. If an earlier poll
-            // found the stream's flow-control window full, it released the permits for other
-            // streams to use, and `unused_permits` is `None`. Report 0 bytes written, so that the
-            // loop around this closure acquires new permits and tries again.
+            // An earlier poll found the stream's flow-control window full, and released the
+            // permits. Report 0 bytes written, so that the loop acquires new permits.
             let Some(mut permits) = unused_permits.take() else {
                 return Poll::Ready(Ok(0));
             };
-            // `permits` is this stream's share of the send queue that all streams of the connection
-            // use. If this stream's flow-control window is full, `ready!` returns early and drops
-            // `permits`. The other streams can then keep writing while this one waits.
+            // If the stream's flow-control window is full, `ready!` returns early and drops
+            // `permits`, so that other streams can keep writing.
             let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;
             // Do not release the permits for the bytes just written, because those bytes are still
             // queued in yamux. `Socket` restores the permits when the bytes leave that queue.

@@ -40,6 +40,10 @@ const AUTO_ENCRYPT_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long a stopping server waits for the running calls to finish.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 
+const CANNOT_STREAM: &str = "a Consul agent wants to stream the health of services, which Tribune \
+    does not serve, so its blocking health queries fail: set use_streaming_backend = false on that \
+    agent, and restart it";
+
 /// The state that all connections from Consul's agents share.
 struct Port {
     handle: Arc<ApiHandle>,
@@ -206,7 +210,3 @@ fn count_closed_connection(open_by_address: &mut HashMap<IpAddr, u32>, address: 
         open_by_address.insert(address, open - 1);
     }
 }
-
-const CANNOT_STREAM: &str = "a Consul agent wants to stream the health of services, which Tribune \
-    does not serve, so its blocking health queries fail: set use_streaming_backend = false on that \
-    agent, and restart it";

@@ -1,4 +1,5 @@
-//! A serde deserializer for MessagePack, with the rules of Go's decoder.
+//! A serde deserializer for MessagePack, with the rules of Go's decoder. `Decoder` reads single
+//! values, `Items` walks a list or a map, and `Fields` walks a struct.
 //!
 //! Each value begins with a head, which gives its type and its length or its number. As in Go, nil
 //! is read as the zero value of the expected type, such as 0 or an empty list.
@@ -398,11 +399,8 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
     }
 }
 
-/// Iterates over the encoded fields of a struct, skipping unknown and nil ones.
-///
-/// Unlike the items of a list or map, fields need no memory beyond the struct itself. So they do
-/// not count towards `ITEMS_BYTES_MAX`, the limit on the memory that decoding may allocate for
-/// lists and maps.
+/// Iterates over the encoded fields of a struct, skipping unknown and nil ones. Fields need no
+/// memory beyond the struct itself, so they do not count towards `ITEMS_BYTES_MAX`.
 struct Fields<'a, 'de> {
     pairs: Items<'a, 'de>,
     /// The names of the struct's fields, including their aliases.

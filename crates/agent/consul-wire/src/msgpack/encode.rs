@@ -14,6 +14,7 @@ use tribune_api::time::GoTime;
 
 use super::{CodecError, absent_fields, is_same_type};
 
+/// Writes one value. For a list, a map or a struct, it hands over to a `Compound`.
 pub(super) struct Encoder<'a> {
     out: &'a mut Vec<u8>,
     /// True while the string inside a `Base64` is being encoded, which is written as raw bytes.
@@ -222,12 +223,9 @@ impl<'a> Serializer for Encoder<'a> {
     ) -> Result<Compound<'a>, CodecError> {
         let mut fields = self.begin(Marker::Map32);
         fields.is_variables = name == "Variables";
-        // Consul's version of this struct may have fields that Tribune's version lacks, so write
-        // those as nil.
-        //
-        // Write them before the real fields, because Go's decoder keeps the last value of a
-        // repeated field. If one of them is ever added to Tribune's struct, its real value then
-        // wins over the nil.
+        // Write nil for the fields that only Consul's version of this struct has. They come first
+        // because Go's decoder keeps the last value of a repeated field: if Tribune's struct gains
+        // one of them, its real value wins.
         for absent in absent_fields::of(name) {
             ser::SerializeStruct::skip_field(&mut fields, absent)?;
         }

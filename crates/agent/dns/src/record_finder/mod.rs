@@ -1,13 +1,13 @@
-//! Finds the records of a name in the agent's domain, and follows its aliases into any datacenter.
-//! Answers leave out instances that have a critical check or are on a node with one. A name
-//! without a record of the type gets an empty answer with the SOA record.
+//! Finds the records of a name in the agent's domain, and follows its aliases (CNAME records) into
+//! any datacenter. Answers leave out instances that have a critical check or are on a node with
+//! one. A name without a record of the type gets an empty answer with the SOA record.
 //!
-//! A lookup never waits. If it lacks data, it records that in `Findings::needs`, and the caller
-//! fetches the data from the servers and repeats the lookup.
+//! `Finder::find` starts a lookup, and `reply` chooses the records by the kind of name. A lookup
+//! never waits: it notes missing data in `Findings::needs`, and the caller fetches that from the
+//! servers and repeats the lookup.
 //!
-//! Invariant: a record's name means the same as in a question to this agent. So a name that comes
-//! from another datacenter gets the label of that datacenter.
-//! Source: recordings dns/basic, dns/service.
+//! Invariant: a record's name means the same as in a question to this agent. So a name from another
+//! datacenter gets that datacenter's label. Source: recordings dns/basic, dns/service.
 
 mod addresses;
 mod authority;
@@ -63,10 +63,8 @@ pub struct Finder<'a> {
     /// name of NS records.
     domain: &'a str,
     shuffler: &'a mut Shuffler,
-    /// The datacenter whose catalog the lookup is currently reading. It starts as `Scope::Home`,
-    /// the agent's own datacenter. It changes if the DNS name names a datacenter, or if a prepared
-    /// query returns instances from another one. While the target of a CNAME is looked up, it is
-    /// temporarily reset to `Scope::Home`.
+    /// The datacenter whose catalog the lookup is currently reading. It starts as the agent's own,
+    /// and changes if the DNS name or the result of a prepared query names another.
     scope: Scope,
     aliases_left: u8,
     /// True if the reply may depend on the caller's address.
@@ -111,21 +109,9 @@ impl Finder<'_> {
         };
         finder.fail_if_inconclusive(!reply.answers.is_empty());
 
-        // Decide whether the reply may be cached. The cache watches a single service for changes,
-        // so a cached reply must contain all of that service's instances and nothing else. In
-        // particular, it must not have followed a CNAME to other data.
-        //
-        // `record_positions` holds the position at which each instance's record was added to the
-        // answers. The highest position must be that of the last answer. If it is lower, other
-        // records follow. If it is higher, some instances were cut from the answers afterwards.
-        let last_position = finder.record_positions.iter().max();
-        let has_only_instances = last_position.is_some_and(|last| last + 1 == reply.answers.len());
-        let has_followed_alias = finder.aliases_left != ALIASES_MAX;
+        let is_cacheable = finder.is_cacheable(&reply);
         let mut findings = finder.findings;
-        if has_only_instances
-            && !has_followed_alias
-            && let Some((query, index)) = finder.service_read
-        {
+        if is_cacheable && let Some((query, index)) = finder.service_read {
             findings.basis = Some(AnswerSource {
                 query,
                 index,
@@ -137,6 +123,17 @@ impl Finder<'_> {
             ..reply
         };
         (reply, findings)
+    }
+
+    /// True if `reply` contains all instances of a service and nothing else. The cache of replies
+    /// requires that, because it watches a single service for changes.
+    fn is_cacheable(&self, reply: &Reply) -> bool {
+        // Fewer instance records than answers mean that other records follow. More mean that some
+        // instances were cut from the answers.
+        let last_position = self.record_positions.iter().max();
+        let instance_records = last_position.map(|last| last + 1);
+        let has_followed_alias = self.aliases_left != ALIASES_MAX;
+        instance_records == Some(reply.answers.len()) && !has_followed_alias
     }
 
     fn reply(&mut self, request: &Request, lookup: &Lookup) -> Reply {
@@ -195,11 +192,7 @@ impl Finder<'_> {
     }
 
     /// Makes this DNS lookup read from the datacenter `label` from here on. Returns false if that
-    /// datacenter does not exist.
-    ///
-    /// Also returns false if the agent does not know yet whether the datacenter exists. That is
-    /// recorded in `findings.needs`, so that the agent asks the servers and then repeats the
-    /// lookup.
+    /// datacenter does not exist, or if the servers must first be asked whether it does.
     fn enter_datacenter(&mut self, label: &str) -> bool {
         match self.source.fetched.datacenters.get(label) {
             Some(Some(scope)) => {
@@ -208,8 +201,7 @@ impl Finder<'_> {
             }
             // The servers know no such datacenter.
             Some(None) => false,
-            // We do not know yet whether a datacenter called `label` exists. Record that, so that
-            // the caller asks the servers and then repeats the DNS lookup.
+            // The servers have not been asked about this datacenter yet.
             None => {
                 self.findings
                     .needs
@@ -256,14 +248,15 @@ impl Finder<'_> {
     fn ask<T: Clone + Default>(&mut self, typed: TypedQuery<T, Catalog>) -> T {
         let query = typed.query.into();
         let source = self.source;
+        let is_home = self.scope == Scope::Home;
         let body = match source.fetched.rows(&self.scope, &query) {
             // This query has already been sent to the servers. `body` holds their answer, or is
             // `None` if the query failed.
             Some(body) => body.clone(),
             // This datacenter's data is too old to use, so the query fails.
-            None if self.scope == Scope::Home && source.outdated.is_some() => None,
+            None if is_home && source.outdated.is_some() => None,
             None => {
-                let from_memory = if self.scope == Scope::Home {
+                let from_memory = if is_home {
                     source.memory.answer(&query)
                 } else {
                     None
@@ -388,8 +381,7 @@ impl Finder<'_> {
         Some((live, found.ttl().map_or_else(service_ttl_s, seconds)))
     }
 
-    /// Returns the healthy instances of a service in random order. If so many fail that its panic
-    /// threshold is reached, this returns all instances that are not in maintenance. `connect`
+    /// Returns the instances of a service that an answer may list, in random order. `connect`
     /// selects the instances through which the service is reached in the mesh.
     fn live_instances(
         &mut self,
@@ -414,7 +406,19 @@ impl Finder<'_> {
             None
         };
         self.service_read = index.map(|index| (query, index));
-        let mut live = self.ask(typed);
+        let statuses = self.ask(typed);
+        let mut live = self.without_failing(statuses, read);
+        self.shuffler.shuffle(&mut live);
+        live
+    }
+
+    /// Removes the failing instances from `live`, the result of `read`. If so many fail that the
+    /// service's panic threshold is reached, returns all instances that are not in maintenance.
+    fn without_failing(
+        &mut self,
+        mut live: Vec<InstanceStatus>,
+        read: ServiceRead,
+    ) -> Vec<InstanceStatus> {
         let consumer = Consumer::Dns {
             only_passing: self.source.config.dns.only_passing,
         };
@@ -422,9 +426,8 @@ impl Finder<'_> {
         let has_threshold =
             |instance: &InstanceStatus| panic_threshold(&instance.service).is_some();
         let may_reach_threshold = live.iter().any(is_failing) && live.iter().any(has_threshold);
-        // A service can set a "panic threshold": if too few instances are healthy, DNS returns all
-        // of them except those in maintenance. If that may apply, fetch the instances with their
-        // checks, which show whether an instance is in maintenance.
+        // If the panic threshold may apply, fetch the instances with their checks, which show
+        // whether an instance is in maintenance.
         let full_instances = if may_reach_threshold {
             self.ask(query::instances(read))
         } else {
@@ -439,7 +442,6 @@ impl Finder<'_> {
         } else {
             live.retain(|instance| !is_failing(instance));
         }
-        self.shuffler.shuffle(&mut live);
         live
     }
 
@@ -477,14 +479,27 @@ impl Finder<'_> {
         if !records.is_empty() || self.findings.has_failed {
             return records;
         }
+        self.first_reachable_alias(owner, aliases, qtype, ttl_s, depth)
+    }
+
+    /// Returns the CNAME record and target records of the first alias whose data can be fetched, or
+    /// else those of the last alias that was tried. Each alias comes with the node that it is
+    /// registered on. `findings.has_failed` must be false when this is called.
+    fn first_reachable_alias(
+        &mut self,
+        owner: &Name,
+        aliases: Vec<(Name, &NodeRow)>,
+        qtype: u16,
+        ttl_s: u32,
+        depth: u8,
+    ) -> Vec<Record> {
+        let mut records = Vec::new();
         for (name, node) in aliases {
             let Some(target) = self.qualify_with_datacenter(node, name) else {
                 continue;
             };
-            // Each round of this loop tries one CNAME target. Clear the failure flag that an
-            // earlier round may have set, so that the flag describes only this target. This hides
-            // no other failure, because the function returns before the loop if the flag is already
-            // set.
+            // Forget the failure of an earlier CNAME target, so that the flag describes only this
+            // target.
             self.findings.has_failed = false;
             records = self.alias_records(owner, target, qtype, ttl_s, depth);
             // If the data for this CNAME target could not be fetched, try the next target. It may
@@ -621,10 +636,9 @@ impl Finder<'_> {
     /// Returns the target name for an instance's SRV record, and the records that resolve it.
     fn srv_target(&mut self, instance: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
         let data = address_data(address_of(instance))?;
-        // With `translate_wan_addrs`, the agent gives out the WAN address of a node in another
-        // datacenter. The SRV target must then be a name of the form `<ip>.addr.<datacenter>`,
-        // which contains that address. The node's own name would resolve to its LAN address in the
-        // node's datacenter, and the DNS client may not be able to reach that address.
+        // With `translate_wan_addrs`, the SRV target of a node in another datacenter must be an
+        // `<ip>.addr` name with its WAN address. The node's own name would resolve to its LAN
+        // address, which the DNS client may not be able to reach.
         let is_translated =
             self.uses_wan_addresses(&instance.node) && wan_address(&instance.node).is_some();
         let (name, txt_records) = match data {

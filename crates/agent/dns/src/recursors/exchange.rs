@@ -86,7 +86,8 @@ fn encode(question: &Question<'_>) -> Vec<u8> {
     let Request {
         flags, class, edns, ..
     } = question.request;
-    let id = u16::try_from(random_u64() >> 48).unwrap_or_default();
+    let random_16_bits = random_u64() >> 48;
+    let id = u16::try_from(random_16_bits).unwrap_or_default();
     let compresses_names = false;
     let mut writer = Writer::new(compresses_names);
 

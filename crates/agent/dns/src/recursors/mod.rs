@@ -31,14 +31,11 @@ use super::{Shuffler, TCP_BYTES_MAX};
 /// Limits the forwarded questions in progress, across all clients, because each occupies a socket.
 const FORWARDS_MAX: usize = 512;
 
-/// At most `FORWARDS_MAX` forwarded questions may wait for recursors at a time. At that limit, a
-/// client's new question can evict an older question of the same client, but only one that has
-/// waited at least this long. Most questions are answered sooner.
+/// How long a forwarded question must have waited before a new question of the same client may
+/// evict it, once `FORWARDS_MAX` is reached. Most questions are answered sooner.
 ///
-/// This minimum also ends the loop that arises if two agents use each other as recursors. A
-/// question bounces between them, and each round adds another waiting question. The limit is
-/// reached before any of them is old enough to be evicted, so the next one is refused and the loop
-/// stops.
+/// This also ends the loop between two agents that use each other as recursors. Each round adds a
+/// waiting question, and the limit is reached before one is old enough to be evicted.
 const FORWARD_TIME_MIN: Duration = Duration::from_millis(250);
 
 /// A UDP answer without EDNS may normally hold only a configured number of records. If the agent
@@ -112,9 +109,8 @@ impl Forwarder {
             limits,
             alias,
         } = forward;
-        // Take one of the `FORWARDS_MAX` slots for forwarded questions. `slot.ended` is a
-        // cancellation token. It fires at once if no slot is available, or later if the slot is
-        // given to a newer question. In both cases, the client gets a failure response.
+        // `slot.ended` is cancelled at once if no slot is available, or later if a newer question
+        // takes the slot. In both cases, the client gets a failure response.
         let slot = self.slots.take(client, CancellationToken::new());
         let answer = slot
             .ended
@@ -122,12 +118,8 @@ impl Forwarder {
         answer.await.unwrap_or_else(|| failed(&request, limits))
     }
 
-    /// Answers a client's request with the help of the recursors (the upstream DNS servers).
-    ///
-    /// If `alias` is `None`, the question is forwarded to them as it is. Otherwise, the agent has
-    /// already built a reply, but that reply ends in a CNAME to a name outside the agent's domain.
-    /// `alias` holds the reply and that name. The recursors are asked for the name's addresses,
-    /// which are appended to the reply.
+    /// Forwards the client's question to the recursors as it is, if `alias` is `None`. Otherwise,
+    /// asks them for the addresses of the CNAME target in `alias`, and appends those to its reply.
     async fn resolve(
         &self,
         request: &Request,
@@ -161,11 +153,10 @@ impl Forwarder {
         // If no recursor answers, the client gets only the CNAME record, and can resolve its target
         // itself.
         let answer = self.ask(config, &question).await.unwrap_or_default();
-        // `reply.answers` holds pairs of an answer record and the additional records that go with
-        // it. The A and AAAA records from the recursor have no additional records.
+        let without_additional_records = |record| (record, Vec::new());
         let addresses = records::addresses(&answer)
             .into_iter()
-            .map(|record| (record, Vec::new()));
+            .map(without_additional_records);
         reply.answers.extend(addresses);
         let answers_max = limits.answers_max.max(FOLLOWED_ANSWERS_MAX);
         let limits = Limits {

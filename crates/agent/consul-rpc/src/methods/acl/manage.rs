@@ -1,6 +1,8 @@
 //! The RPC methods that read and write ACL objects: tokens, policies, roles, auth methods and
-//! binding rules. Each method passes the call on to a route of this server's HTTP API. The trait
-//! `Noun` holds what differs between the kinds of objects.
+//! binding rules. A *row* is one such object, and a `Noun` is one kind of them.
+//!
+//! `read`, `list`, `set` and `delete` serve all kinds. Each passes the call on to a route of this
+//! server's HTTP API, and converts the JSON response into an RPC reply.
 
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;

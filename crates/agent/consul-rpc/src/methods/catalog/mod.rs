@@ -40,21 +40,15 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "Catalog.NodeServiceList", services_of_node),
 ];
 
-/// Registers a node, a service or checks.
-///
-/// A Consul agent calls this either for its own anti-entropy sync, which sends the agent's node id,
-/// or to forward a user's `PUT /v1/catalog/register`. Only forwarded requests go into the audit
-/// log.
+/// Registers a node, a service or checks. An agent's own anti-entropy sync is recognised by the
+/// agent's node id. Other calls forward a user's `PUT /v1/catalog/register`, and are audited.
 async fn register(context: Context, request: CatalogRegistration) -> Result<Reply, RpcError> {
     let api = &context.api;
     let has_requested_id = |member: Member| member.tags.get("id") == Some(&request.id);
     let is_anti_entropy = calling_member(&context, &request.node).is_some_and(has_requested_id);
     if is_anti_entropy {
         let command = agent_registration(request, &api.config.node.datacenter)?;
-        let options = Write {
-            source: Source::Agent,
-            ..context.write()
-        };
+        let options = anti_entropy_write(&context);
         let command = CatalogCommand::Register(Box::new(command));
         return propose(&context, command, options).await;
     }
@@ -82,17 +76,12 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
     let removes_node = request.service_id.is_empty() && request.check_id.is_empty();
     let is_anti_entropy = !removes_node && calling_member(&context, &request.node).is_some();
     let (audit, options) = if is_anti_entropy {
-        let options = Write {
-            source: Source::Agent,
-            ..context.write()
-        };
-        // The Consul agent is only syncing its local services and checks to the catalog
-        // (anti-entropy). No user asked for this write, so it is not audited.
+        let options = anti_entropy_write(&context);
+        // No user asked for this write, so it is not audited.
         (Audit::default(), options)
     } else {
-        // Deregistering can end sessions, which releases or deletes the KV keys that they have
-        // locked. The change history of those keys records who made each change, so `write_of_keys`
-        // attaches the calling agent's address to the write.
+        // Deregistering can end sessions, which releases or deletes their locked KV keys.
+        // `write_of_keys` supplies the agent's address for the history of those keys.
         (Audit::begin(&context).await?, context.write_of_keys())
     };
     audit.notes.name("node", &request.node);
@@ -103,6 +92,16 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
         propose(&context, command, options).await
     };
     audit.run(write).await
+}
+
+/// Returns the options for a write with which an agent syncs its own node to the catalog. An
+/// overloaded server gives these writes priority, so that the catalog stays correct. They need the
+/// same permissions as any other call.
+fn anti_entropy_write(context: &Context) -> Write {
+    Write {
+        source: Source::Agent,
+        ..context.write()
+    }
 }
 
 /// Writes a command to the cluster's log, and turns its outcome into a reply.
@@ -123,10 +122,6 @@ async fn propose(
 }
 
 /// Returns the gossip member called `node`, if the call comes from that member's address.
-///
-/// This identifies an agent that is syncing its own node to the catalog (anti-entropy). An
-/// overloaded server gives these calls priority, so that the catalog stays correct. They need the
-/// same permissions as any other call.
 fn calling_member(context: &Context, node: &str) -> Option<Member> {
     let membership = &context.api.membership;
     if node.is_empty() || membership.is_remote {

@@ -1,4 +1,5 @@
-//! Signs the requests that Consul's agents make for their services and for themselves.
+//! Signs the requests that Consul's agents make for their services and for themselves. The URI in a
+//! request selects `sign_for_service` or `sign_for_agent`, and both end in `finish_issuing`.
 //!
 //! Invariant: a signing request only states which identity is wanted. The server checks that
 //! identity as it does for Tribune's agents, and writes the names itself. Only the public key is
@@ -182,12 +183,7 @@ async fn sign_for_agent(
     }
     let node = percent_decode_str(node).decode_utf8_lossy().into_owned();
 
-    // Remove `localhost` and the loopback addresses from the requested names, because the server
-    // adds them to the certificate anyway.
-    names.dns_names.retain(|name| name != LOCALHOST);
-    names
-        .addresses
-        .retain(|address| !matches!(address.to_string().as_str(), "127.0.0.1" | "::1"));
+    remove_loopback_names(&mut names);
     // Consul's servers sign any DNS name, so an agent may ask for names that Tribune does not allow
     // in a client's certificate. Leave those names out but still sign, because a refusal would cut
     // the agent off when its current certificate expires.
@@ -235,6 +231,15 @@ async fn sign_for_agent(
     })
 }
 
+/// Removes `localhost` and the loopback addresses from an agent's requested names, because the
+/// server adds them to the certificate anyway.
+fn remove_loopback_names(names: &mut RequestedNames) {
+    names.dns_names.retain(|name| name != LOCALHOST);
+    names
+        .addresses
+        .retain(|address| !matches!(address.to_string().as_str(), "127.0.0.1" | "::1"));
+}
+
 fn warn_of_left_out_names(node: &str, left_out: &[String]) {
     let names = format!("{left_out:?}");
     tracing::warn!(
@@ -248,15 +253,14 @@ fn warn_of_left_out_names(node: &str, left_out: &[String]) {
 
 /// Builds the reply for a certificate that was signed at the Raft index `signed_at`. Also returns
 /// the certificate's URI.
-///
-/// A Consul agent passes a renewed certificate to its proxies only if its `modify_index` is higher
-/// than that of the old one. Signing is not a write in Tribune, so this function proposes an empty
-/// write to advance the Raft index.
 async fn finish_issuing(
     context: &Context,
     chain: String,
     signed_at: Index,
 ) -> Result<(IssuedCertificate, String), RpcError> {
+    // A Consul agent passes a renewed certificate to its proxies only if its `modify_index` is
+    // higher than that of the old one. Signing is not a write in Tribune, so advance the Raft index
+    // with an empty write.
     let barrier = Command::System(SystemCommand::Barrier);
     context
         .api
@@ -267,11 +271,8 @@ async fn finish_issuing(
         .into_iter()
         .next();
     let leaf = leaf.ok_or(ClusterError::UnknownRequest)?;
-    // A Consul agent uses a renewed certificate only if its index is higher than that of the old
-    // one. `signed_at` is the Raft index at the time of signing, but signing alone does not advance
-    // that index, so two certificates could get the same one. The no-op `Barrier` write above
-    // advances it by at least one. So report `signed_at + 1`, and the next certificate will get a
-    // higher index again.
+    // The `Barrier` write has advanced the Raft index to at least this value, so the next
+    // certificate will get a higher one.
     let issued_at = signed_at.0 + 1;
     let issued = IssuedCertificate {
         serial_number: leaf.serial,

@@ -47,6 +47,7 @@ struct Services {
     services: Option<Vec<GatewayService>>,
 }
 
+/// Answers `Catalog.GatewayServices`: lists the services that are linked to a gateway.
 async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply, RpcError> {
     let gateway = arguments.gateway;
     context.require(Resource::Service.read(&gateway)).await?;
@@ -63,9 +64,8 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
     );
     if !uses_wildcard {
         let entries = context.read(all_entries()).await?;
-        // The reply below is built without the catalog. That is only correct if the gateway's
-        // configuration entry has no wildcard service (`*`), which stands for services in the
-        // catalog. The entry may have changed while the blocking read above waited, so check again.
+        // The gateway's entry may have gained a wildcard while the read above waited, so check
+        // again before replying without the catalog.
         if !has_wildcard(&entries, &gateway) {
             let permissions = context.permissions().await?;
             let cache_key = format!("{gateway:?} {:?}", permissions.id());
@@ -76,9 +76,8 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
             };
             return context.variant_reply(&entries, &cache_key, encode).await;
         }
-        // While this blocking call waited, the gateway's configuration entry gained the wildcard
-        // service `*`. The reply then also needs the list of services from the catalog, so a second
-        // read follows. That read must not block, because the call already has a change to report.
+        // The gateway's new wildcard needs a second read, of the catalog. That read must not block,
+        // because the call already has a change to report.
         options = non_blocking;
     }
     reply_with_catalog(&context, &options, gateway, encode_links).await
@@ -104,6 +103,7 @@ struct LinkedInstance<'a> {
     checks: Vec<HealthCheck>,
 }
 
+/// Answers `Internal.GatewayServiceDump`: lists the instances of a gateway's services.
 async fn dump(context: Context, arguments: GatewayArguments) -> Result<Reply, RpcError> {
     context
         .require(Resource::Service.read(&arguments.gateway))

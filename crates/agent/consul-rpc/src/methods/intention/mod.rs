@@ -81,6 +81,7 @@ struct MatchedService {
     name: String,
 }
 
+/// Answers `Intention.Match`: lists the intentions from or to each of the requested services.
 async fn matches(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
     context
         .api
@@ -159,9 +160,8 @@ async fn destination_query(context: &Context, services: &[String]) -> Result<Ent
         .await
         .is_ok_and(|permissions| may_read_all(&permissions, services));
     if !may_read_defaults {
-        // The check above may have used stale permissions, for example if the token has just been
-        // created. Check again with up-to-date permissions before treating the token as not
-        // allowed.
+        // The permissions above may be stale, for example if the token has just been created, so
+        // check again with up-to-date ones.
         let newest_permissions = context
             .api
             .cluster
@@ -213,6 +213,7 @@ fn rows_or_nil(intentions: &[Intention]) -> Option<Vec<IntentionRow>> {
     Some(intentions.iter().map(IntentionRow::for_proxies).collect())
 }
 
+/// Answers `Intention.Check`: tells whether a source may connect to a destination.
 async fn check(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
     #[derive(Serialize, Deserialize)]
     #[serde(rename_all = "PascalCase")]

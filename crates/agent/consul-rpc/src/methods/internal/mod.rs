@@ -158,9 +158,7 @@ async fn all_instances(context: Context, selection: InstanceSelection) -> Result
     };
 
     let wanted_kind = use_service_kind.then_some(service_kind);
-    // The encoded reply is cached with the query result, so that other RPC calls can reuse it. The
-    // reply depends on which service kind (such as `mesh-gateway`) the caller asked for, so that
-    // kind is the cache key.
+    // The encoded reply is cached for other calls, and depends on the requested service kind.
     let cache_key = format!("{wanted_kind:?}");
     let encode = move |found: &Vec<Instance>| {
         let instances = found.iter().filter(|instance| match &wanted_kind {

@@ -1,5 +1,6 @@
 //! The RPC methods `Txn.Apply` and `Txn.Read`, with which Consul's client agents send transactions
-//! to a server. They check operations as `PUT /v1/txn` does.
+//! to a server. Both check the operations as `PUT /v1/txn` does (`checked_operations`), and then
+//! call `run`, which reserves memory for the reply, runs the transaction and encodes its outcome.
 //!
 //! Invariant: if a transaction's reply would be too long, or there is no memory for it, the
 //! transaction is refused before it writes anything.
@@ -167,13 +168,17 @@ async fn run(
     notes: &AuditNotes,
 ) -> Result<Reply, RpcError> {
     let api = &context.api;
-    let write = context.write_of_keys();
-    let read = Read {
+    let write_options = context.write_of_keys();
+    let read_options = Read {
         wait: None,
         ..context.read_options().read
     };
     let placeholder_index = 1;
-    let mut meta = Meta::new(placeholder_index, api.cluster.contact(), read.consistency);
+    let mut meta = Meta::new(
+        placeholder_index,
+        api.cluster.contact(),
+        read_options.consistency,
+    );
     if !operations.refused.is_empty() {
         notes.failed();
         let outcome = TxnOutcome {
@@ -183,10 +188,9 @@ async fn run(
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
 
-    // Estimate the size of the reply. The variable `write` holds the options for a write, and is
-    // passed even if the transaction only reads. `answer_bytes` takes only the caller's ACL token
-    // from it.
-    let reply_bytes = answer_bytes(api, &write, &operations.ops).await?;
+    // Estimate the size of the reply. `answer_bytes` takes only the caller's ACL token from
+    // `write_options`, so this also works for a transaction that only reads.
+    let reply_bytes = answer_bytes(api, &write_options, &operations.ops).await?;
     if reply_bytes > ANSWER_BYTES_MAX {
         return Err(ClusterError::AnswerTooLong.into());
     }
@@ -194,16 +198,10 @@ async fn run(
     let _reservation = api.budgets.reserve_answer(&transfer, reply_bytes).await?;
 
     let outcome = if operations.writes {
-        match api
-            .cluster
-            .propose(
-                Command::Txn(TxnCommand {
-                    ops: operations.ops,
-                }),
-                write,
-            )
-            .await?
-        {
+        let command = Command::Txn(TxnCommand {
+            ops: operations.ops,
+        });
+        match api.cluster.propose(command, write_options).await? {
             Outcome::Txn(outcome) => *outcome,
             Outcome::Refused(refusal) => return Err(refusal.into()),
             _ => return Err(ClusterError::UnknownRequest.into()),
@@ -211,7 +209,7 @@ async fn run(
     } else {
         let found = api
             .cluster
-            .read(query::txn(encode_ops(&operations.ops)), read)
+            .read(query::txn(encode_ops(&operations.ops)), read_options)
             .await?;
         meta.is_filtered = found.shared().answer().is_filtered;
         TxnOutcome::clone(&found)
