@@ -1,5 +1,9 @@
 //! The certificates of the running agent. This crate reads certificate files, obtains and renews
 //! the certificates that servers sign, and warns before any of them expires.
+//!
+//! `AgentTls` holds the TLS settings for connections between agents. They change in two steps:
+//! `prepare` reads and tests the files, and `replace` puts the result to use. `try_certificates`
+//! tests the files without starting an agent.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -147,8 +151,6 @@ impl AgentTls {
             verifies_incoming: rpc.files.verify_incoming,
             verifies_outgoing: rpc.verify_outgoing,
             verifies_server_name: rpc.verify_server_hostname,
-            // This flag is set in two cases: on a client agent that requests its certificate
-            // through `auto_encrypt`, and on a server that signs those certificates.
             has_auto_encrypt: uses_auto_encrypt || signs_certificates,
         })?)
     }
@@ -162,8 +164,6 @@ impl AgentTls {
 /// If the agent would not start, or its peers would refuse it.
 pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failure> {
     let tls = AgentTls::default();
-    let rpc = &config.rpc_tls;
-    let is_server = config.role.server;
     let has_https = !config.network.https.is_empty();
     let mut https_warning = None;
     if has_https {
@@ -173,45 +173,54 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
         }
     }
 
-    if !rpc.is_required(is_server) {
-        // This configuration does not require TLS between agents, and its certificates may be meant
-        // only for HTTPS. So it is no error if they cannot be loaded for the server port. If they
-        // can be loaded, servers will still try to use TLS with each other. `trial` simulates that
-        // handshake, so that the operator gets a warning if it would fail.
-        let fault = match tls.load_port_tls(config) {
-            Ok(port) if is_server => trial(&port, is_server),
-            _ => None,
-        };
-        let rpc_warning =
-            fault.map(|fault| format!("servers will not use TLS with each other: {fault}"));
-        return Ok(https_warning.or(rpc_warning));
+    if config.rpc_tls.is_required(config.role.server) {
+        let rpc_warning = try_required_rpc_tls(&tls, config)?;
+        Ok(rpc_warning.or(https_warning))
+    } else {
+        let rpc_warning = try_optional_rpc_tls(&tls, config);
+        Ok(https_warning.or(rpc_warning))
     }
-    if let Some(warning) = unreadable_file_warning(&rpc.files) {
+}
+
+/// Tests TLS between agents where the configuration does not require it. Servers still try to use
+/// TLS with each other, so this returns a warning if their handshake would fail.
+fn try_optional_rpc_tls(tls: &AgentTls, config: &RuntimeConfig) -> Option<String> {
+    let is_server = config.role.server;
+    // Certificates that cannot be loaded are no mistake, because they may be meant only for HTTPS.
+    let fault = match tls.load_port_tls(config) {
+        Ok(port) if is_server => trial(&port, is_server),
+        _ => None,
+    };
+    fault.map(|fault| format!("servers will not use TLS with each other: {fault}"))
+}
+
+/// Tests TLS between agents where the configuration requires it, by simulating a handshake. Returns
+/// a warning for a problem that may not stop the agent from working.
+fn try_required_rpc_tls(tls: &AgentTls, config: &RuntimeConfig) -> Result<Option<String>, Failure> {
+    if let Some(warning) = unreadable_file_warning(&config.rpc_tls.files) {
         return Ok(Some(warning));
     }
-
-    let is_only_server = config.role.bootstrap || config.role.bootstrap_expect == 1;
-    // Faulty TLS settings are an error only if this server must connect to other agents, so find
-    // out whether it has any peers. Even a server that bootstraps a cluster by itself may list
-    // peers in `retry_join`. One entry there could be its own address, so it takes two entries to
-    // be sure.
-    let has_peers = !is_only_server || config.join.agents.len() > 1;
+    let is_server = config.role.server;
     let port = tls.load_port_tls(config)?;
-    // Find out whether agents with these TLS settings can connect to each other. `trial` simulates
-    // the handshake between two of them, and returns the reason if it fails.
     let mut fault = trial(&port, is_server);
     if fault.is_none() && is_server {
-        // The simulated TLS handshake has succeeded. A server must pass a further test: the other
-        // servers must accept its certificate as one that identifies a server.
+        // The other servers must also accept the certificate as one that identifies a server.
         fault = port.own_fault();
     }
-    // If the simulated handshake has failed, a server could not talk to the other servers, so that
-    // is an error. A server without peers gets only a warning. So does a client agent, whose
-    // servers may trust other CAs than the simulation assumed.
+    // A faulty certificate is an error only on a server that must talk to other servers. A client
+    // agent gets a warning, because its servers may trust other CAs than the simulation assumed.
     match fault {
-        Some(fault) if is_server && has_peers => Err(fault.into()),
-        warning => Ok(warning.or(https_warning)),
+        Some(fault) if is_server && has_peers(config) => Err(fault.into()),
+        warning => Ok(warning),
     }
+}
+
+/// True if a server with this configuration must connect to other agents.
+fn has_peers(config: &RuntimeConfig) -> bool {
+    let bootstraps_alone = config.role.bootstrap || config.role.bootstrap_expect == 1;
+    // One entry in `retry_join` could be the server's own address, so it takes two to be sure.
+    let joins_others = config.join.agents.len() > 1;
+    !bootstraps_alone || joins_others
 }
 
 fn unreadable_file_warning(listener: &TlsListener) -> Option<String> {
@@ -227,6 +236,8 @@ fn unreadable_file_warning(listener: &TlsListener) -> Option<String> {
     ))
 }
 
+static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&version::TLS13];
+
 /// Returns the TLS versions from `minimum` upwards. Versions below 1.2 are never offered, whatever
 /// the configuration allows.
 fn versions(minimum: &str) -> &'static [&'static SupportedProtocolVersion] {
@@ -235,5 +246,3 @@ fn versions(minimum: &str) -> &'static [&'static SupportedProtocolVersion] {
         _ => ALL_VERSIONS,
     }
 }
-
-static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&version::TLS13];

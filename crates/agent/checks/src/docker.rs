@@ -1,5 +1,6 @@
 //! Runs a Docker check: starts a program in a container through the Docker Engine's HTTP API. As
-//! for a script, the exit code decides the status.
+//! for a script, the exit code decides the status. A probe takes three requests: it creates an
+//! `Exec`, starts it and reads its output, and then asks for its exit code.
 //!
 //! Invariant: if a probe is cancelled, its program is killed. The engine has no API for that, so
 //! each run gets a unique environment variable, its mark, by which a script can find its processes.
@@ -39,11 +40,11 @@ const ENGINE_DEFAULT: &str = "unix:///var/run/docker.sock";
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// The size of the header before each part of the program's output: the stream type, three zero
 /// bytes, and a big-endian length of four bytes.
-const PART_HEAD_BYTES: usize = 8;
+const PART_HEADER_BYTES: usize = 8;
 
 /// An environment variable with a unique value for each run. It identifies the run's processes
 /// inside the container.
-const MARK: &str = "CONSUL_CHECK_RUN";
+const MARK_VARIABLE: &str = "CONSUL_CHECK_RUN";
 /// A shell script that kills every process whose environment contains `$1`, and fails if it finds
 /// none.
 const KILL_SCRIPT: &str = r#"code=1
@@ -101,7 +102,7 @@ pub(super) enum EngineError {
     CannotKill,
 }
 
-/// Why the agent cannot connect to the Docker daemon.
+/// Why the agent cannot connect to the Docker Engine.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TransportError {
     #[error("{ENGINE_VARIABLE} must begin with unix:// or tcp://")]
@@ -119,7 +120,7 @@ pub(super) async fn probe(
     bytes_max: usize,
 ) -> Result<ProbeOutcome, EngineError> {
     let random = RandomState::new().hash_one(());
-    let mark = format!("{MARK}={random:016x}");
+    let mark = format!("{MARK_VARIABLE}={random:016x}");
     let exec = Exec::create(prober, &probe.container, &probe.args, &[&mark]).await?;
     let mut run = Run {
         prober: prober.clone(),
@@ -127,14 +128,14 @@ pub(super) async fn probe(
         exec,
         mark: Some(mark),
     };
-    let mut parts = Parts::new(bytes_max);
-    run.exec.start(prober, |bytes| parts.push(bytes)).await?;
+    let mut decoder = OutputDecoder::new(bytes_max);
+    run.exec.start(prober, |bytes| decoder.push(bytes)).await?;
     let state = run.exec.state(prober).await?;
     // The program has exited, so dropping `run` has nothing to kill.
     run.mark = None;
     Ok(ProbeOutcome {
         status: of_exit_code(state.exit_code),
-        output: parts.tail.text(),
+        output: decoder.tail.text(),
     })
 }
 
@@ -254,7 +255,9 @@ async fn kill(
     if !state.is_running {
         return Ok(());
     }
-    let is_killed = state.pid.is_some_and(|id| kill_here(id, &probe.args));
+    let is_killed = state
+        .pid
+        .is_some_and(|id| kill_local_process(id, &probe.args));
     if is_killed {
         return Ok(());
     }
@@ -271,7 +274,7 @@ async fn kill(
 /// Kills the local process `id`, and returns true on success. Does nothing unless the process's
 /// command line matches `args`. The Docker engine may run elsewhere, such as in a virtual machine
 /// on a Mac, and the id that it reports may then belong to an unrelated local process.
-fn kill_here(id: i32, args: &[String]) -> bool {
+fn kill_local_process(id: i32, args: &[String]) -> bool {
     let Some(id) = Pid::from_raw(id) else {
         return false;
     };
@@ -327,7 +330,7 @@ async fn send(
         cause,
     })?;
     let sent = http::send(stream, request, async |response| {
-        read(response, on_data).await
+        read_body(response, on_data).await
     })
     .await;
     sent?
@@ -353,7 +356,7 @@ async fn connect(prober: &SocketProber) -> Result<Box<dyn Stream>, TransportErro
 }
 
 /// Passes the body of a successful response to `on_data`. Any other response becomes an error.
-async fn read(
+async fn read_body(
     response: Response<Incoming>,
     mut on_data: impl FnMut(&[u8]),
 ) -> Result<(), EngineError> {
@@ -385,28 +388,27 @@ async fn read(
 }
 
 /// Joins the program's output. The engine sends it in parts, each after a header with its length.
-struct Parts {
+struct OutputDecoder {
     /// The last bytes that the program has printed, up to the size limit for a check's output.
     tail: Tail,
-    /// Docker sends a program's output in chunks, each preceded by a header. These are the bytes of
-    /// the next header that have arrived so far.
-    head: Vec<u8>,
-    /// How many bytes of the current chunk of Docker's output stream have not arrived yet. At 0,
-    /// the next bytes are the header of a new chunk.
+    /// The bytes of the next part's header that have arrived so far.
+    header: Vec<u8>,
+    /// How many bytes of the current part of the output have not arrived yet. At 0, the next bytes
+    /// are the header of a new part.
     part_bytes_missing: usize,
 }
 
-impl Parts {
-    fn new(bytes_max: usize) -> Parts {
-        Parts {
+impl OutputDecoder {
+    fn new(bytes_max: usize) -> OutputDecoder {
+        OutputDecoder {
             tail: Tail::new(bytes_max),
-            head: Vec::new(),
+            header: Vec::new(),
             part_bytes_missing: 0,
         }
     }
 
-    /// Adds the next bytes of Docker's output stream. The stream consists of chunks, each preceded
-    /// by a header with its length. `bytes` may start or end in the middle of a header or a chunk.
+    /// Adds the next bytes of the engine's output stream. They may start or end in the middle of a
+    /// header or a part.
     fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             if self.part_bytes_missing > 0 {
@@ -415,12 +417,12 @@ impl Parts {
                 self.part_bytes_missing -= output.len();
                 bytes = rest;
             } else {
-                let head_bytes_missing = PART_HEAD_BYTES - self.head.len();
-                let (head, rest) = bytes.split_at(head_bytes_missing.min(bytes.len()));
-                self.head.extend_from_slice(head);
-                if let Some(length) = part_length(&self.head) {
+                let header_bytes_missing = PART_HEADER_BYTES - self.header.len();
+                let (header, rest) = bytes.split_at(header_bytes_missing.min(bytes.len()));
+                self.header.extend_from_slice(header);
+                if let Some(length) = part_length(&self.header) {
                     self.part_bytes_missing = length;
-                    self.head.clear();
+                    self.header.clear();
                 }
                 bytes = rest;
             }
@@ -428,10 +430,10 @@ impl Parts {
     }
 }
 
-/// Parses the header that precedes each chunk of Docker's output stream, and returns the length of
-/// the chunk. Returns `None` if the header is incomplete.
-fn part_length(head: &[u8]) -> Option<usize> {
-    let [_stream_type, _, _, _, length @ ..] = *head.first_chunk::<PART_HEAD_BYTES>()?;
+/// Returns the length of the part of the output that follows `header`, or `None` if the header is
+/// incomplete.
+fn part_length(header: &[u8]) -> Option<usize> {
+    let [_stream_type, _, _, _, length @ ..] = *header.first_chunk::<PART_HEADER_BYTES>()?;
     Some(usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX))
 }
 
@@ -457,14 +459,14 @@ mod tests {
                 stream.extend(&part);
                 said.extend(part);
             }
-            let mut found = Parts::new(10_000);
+            let mut found = OutputDecoder::new(10_000);
             stream.chunks(step).for_each(|chunk| found.push(chunk));
             prop_assert_eq!(found.tail.text(), String::from_utf8_lossy(&said));
         }
 
         #[test]
         fn any_bytes_can_be_parsed(chunks in prop::collection::vec(any::<Vec<u8>>(), 0..8)) {
-            let mut parts = Parts::new(100);
+            let mut parts = OutputDecoder::new(100);
             chunks.iter().for_each(|chunk| parts.push(chunk));
             prop_assert!(parts.tail.text().chars().count() < 200);
         }

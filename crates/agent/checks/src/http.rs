@@ -1,5 +1,9 @@
-//! One HTTP check: it sends a request on a new connection, follows redirections, and reads the
-//! whole answer. It does not reuse connections: a check must see what a new client would.
+//! One HTTP check: it sends a request on a new connection, follows redirects, and reads the whole
+//! answer. It does not reuse connections: a check must see what a new client would.
+//!
+//! `probe` calls `build_request` and `exchange` for each URL, and `judge` turns the last answer
+//! into the check's status. The webhooks (HTTP handlers) of watches share this code.
+//!
 //! Source: Consul 2.1 documentation, "Define health checks"; transcripts/agent/runs.txt.
 
 use base64::Engine as _;
@@ -55,8 +59,7 @@ pub(super) enum RequestError {
     InvalidHeaderValue(#[from] InvalidHeaderValue),
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// Calling the HTTP handler of a watch (a webhook) has failed. Webhooks share this code with
-    /// HTTP health checks, but use a different HTTP client, whose error this variant holds.
+    /// An error of the separate HTTP client that sends the webhooks of watches.
     #[error("{0}")]
     Webhook(Box<dyn std::error::Error + Send + Sync>),
     #[error("net/http: malformed HTTP response")]
@@ -118,7 +121,8 @@ pub(super) async fn probe(
             return Err(RequestError::RedirectToOtherHost(target.host().to_owned()));
         }
         sent_headers = sent_headers.after_redirect(&target, &first_url);
-        let keeps_method = matches!(answer.code.as_u16(), 307 | 308);
+        let keeps_method = answer.code == StatusCode::TEMPORARY_REDIRECT
+            || answer.code == StatusCode::PERMANENT_REDIRECT;
         if !keeps_method && method != Method::HEAD {
             method = Method::GET;
             body = Bytes::new();
@@ -132,8 +136,7 @@ pub(super) async fn probe(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SentHeaders {
     All,
-    /// Send all headers except `Host`. This applies after a redirect, whose URL determines the
-    /// host.
+    /// All headers except `Host`. This applies after a redirect, whose URL determines the host.
     WithoutHost,
     /// All headers except `Host` and those with credentials. This applies after a redirect to
     /// another host.
@@ -177,10 +180,11 @@ impl SentHeaders {
     }
 }
 
+/// The parts of an HTTP response that a check uses.
 struct Answer {
     code: StatusCode,
     reason: String,
-    /// The next URL, if this is a redirection and the check follows it.
+    /// The next URL, if this is a redirect and the check follows it.
     location: Option<String>,
     /// The beginning of the body.
     body: Vec<u8>,
@@ -195,10 +199,9 @@ async fn exchange(
     limits: BodyLimits,
 ) -> Result<Answer, RequestError> {
     let is_h2 = false;
-    // This function also sends the HTTP requests of watches that have an HTTP handler (webhooks).
-    // Those requests go through a different HTTP client, `outside`, which can use an HTTP proxy.
-    // That client needs the full URL in the request, and not only the path.
     if prober.is_for_webhooks {
+        // Webhooks go through the HTTP client `outside`, which can use a proxy. That client needs
+        // the full URL in the request, and not only the path.
         *request.uri_mut() =
             format!("{}://{}{}", target.scheme(), target.authority, target.path).parse()?;
         let tls = || prober.trust.config(probe.tls.skip_verify, is_h2);
@@ -246,6 +249,7 @@ fn request_error(error: hyper::Error) -> RequestError {
     }
 }
 
+/// Builds the request for `target`. Headers from the check's definition replace the default ones.
 fn build_request(
     probe: &HttpProbe,
     target: &Url,

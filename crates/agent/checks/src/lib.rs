@@ -36,6 +36,17 @@ pub use self::url::without_password;
 /// A running probe. Its error is the output of the failed check.
 type ProbeFuture<'a> = BoxFuture<'a, Result<ProbeOutcome, String>>;
 
+/// A probe that is ready to be awaited.
+struct PreparedProbe<'a> {
+    /// The address or URL that is checked, whose password must be hidden in the output. It is empty
+    /// for a script.
+    target: &'a str,
+    on_timeout: ProbeOutcome,
+    /// The probe's future. It is boxed, so that it takes only its own size and not that of the
+    /// largest kind of probe.
+    probing: ProbeFuture<'a>,
+}
+
 /// Runs health checks over real network connections. By default, it trusts the system's root
 /// certificates and presents no client certificate. Clones share one cache of DNS results.
 #[derive(Clone, Default)]
@@ -46,15 +57,14 @@ pub struct SocketProber {
     engine: docker::Engine,
     /// True to refuse redirects to another host.
     stays_at_host: bool,
-    /// True if the HTTP requests are the webhooks of watches rather than health checks. Webhooks
-    /// are sent with a different HTTP client, which supports proxies.
+    /// True to send HTTP requests with the client for the webhooks of watches, which supports
+    /// proxies.
     is_for_webhooks: bool,
 }
 
 impl SocketProber {
-    /// Creates a `SocketProber` that calls the HTTP handlers (webhooks) of watches instead of
-    /// running health checks. A webhook is an HTTP request that follows redirects, just like an
-    /// HTTP check, so the two share this code.
+    /// Creates a prober that calls the HTTP handlers (webhooks) of watches. Like an HTTP check, a
+    /// webhook is an HTTP request that follows redirects.
     pub fn for_webhooks() -> SocketProber {
         SocketProber {
             is_for_webhooks: true,
@@ -90,76 +100,12 @@ impl SocketProber {
 
     /// Runs one probe until its timeout. Any error becomes a critical outcome.
     async fn run(&self, request: &ProbeRequest) -> ProbeOutcome {
-        let timeout = GoDuration::from(request.timeout);
-        let bytes_max = request.output_bytes_max;
         let deadline = Instant::now() + request.timeout;
-        let timed_out = || critical(format!("Timed out ({timeout}) running check"));
-
-        // Each arm gives the target's address, the outcome on a timeout, and the probe's future.
-        // The futures are boxed, so that each takes only its own size and not that of the largest
-        // kind.
-        let (target, on_timeout, probing): (&str, _, ProbeFuture<'_>) = match &*request.spec {
-            ProbeSpec::Http(probe) => {
-                let body_limits = http::BodyLimits {
-                    bytes_max,
-                    end: deadline,
-                };
-                let on_timeout = critical(http::failure(probe, &http::RequestError::Overdue));
-                let failed = |error| http::failure(probe, &error);
-                (
-                    &probe.url,
-                    on_timeout,
-                    Box::pin(http::probe(probe, self, body_limits).map_err(failed)),
-                )
-            }
-            ProbeSpec::Tcp(probe) => {
-                let on_timeout = critical(format!("dial tcp {}: i/o timeout", probe.address));
-                (
-                    &probe.address,
-                    on_timeout,
-                    Box::pin(self.tcp(probe).map_err(|error| error.to_string())),
-                )
-            }
-            ProbeSpec::Udp(address) => {
-                // Give the DNS lookup only half of the check's timeout. A UDP check passes when it
-                // times out, so a hanging lookup must fail earlier, or the check would wrongly
-                // pass.
-                let lookup_time_max = request.timeout / 2;
-                // A UDP service need not reply, so a timeout counts as a success.
-                let on_timeout = udp::success(address);
-                let probing = udp::probe(address, &self.resolver, lookup_time_max);
-                (
-                    address,
-                    on_timeout,
-                    Box::pin(probing.map_err(|error| error.to_string())),
-                )
-            }
-            ProbeSpec::Grpc(probe) => {
-                let on_timeout = critical(
-                    grpc_health::error(grpc_health::DEADLINE_EXCEEDED, "context deadline exceeded")
-                        .to_string(),
-                );
-                (&probe.address, on_timeout, Box::pin(h2::grpc(probe, self)))
-            }
-            ProbeSpec::H2ping(probe) => {
-                let address = &probe.address;
-                let on_timeout = format!("HTTP/2 ping {address}: no answer within {timeout}");
-                (
-                    address,
-                    critical(on_timeout),
-                    Box::pin(h2::ping(probe, self)),
-                )
-            }
-            // The first value is the check's address. It is only used below, to remove any password
-            // in the address from the check's output. A script has no address.
-            ProbeSpec::Script(args) => ("", timed_out(), Box::pin(script::probe(args, bytes_max))),
-            ProbeSpec::Docker(probe) => {
-                let probing = docker::probe(probe, self, bytes_max);
-                let probing = probing.map_err(|error| format!("docker: {error}"));
-                (&self.engine.address, timed_out(), Box::pin(probing))
-            }
-        };
-
+        let PreparedProbe {
+            target,
+            on_timeout,
+            probing,
+        } = self.prepare(request, deadline);
         let ProbeOutcome { status, output } = match timeout_at(deadline, probing).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(message)) => critical(message),
@@ -169,6 +115,83 @@ impl SocketProber {
         ProbeOutcome {
             status,
             output: url::hide_password(target, output),
+        }
+    }
+
+    /// Chooses the probe for the request's kind of check.
+    fn prepare<'a>(&'a self, request: &'a ProbeRequest, deadline: Instant) -> PreparedProbe<'a> {
+        let timeout = GoDuration::from(request.timeout);
+        let bytes_max = request.output_bytes_max;
+        let timed_out = || critical(format!("Timed out ({timeout}) running check"));
+
+        match &*request.spec {
+            ProbeSpec::Http(probe) => {
+                let body_limits = http::BodyLimits {
+                    bytes_max,
+                    end: deadline,
+                };
+                let on_timeout = critical(http::failure(probe, &http::RequestError::Overdue));
+                let failed = |error| http::failure(probe, &error);
+                PreparedProbe {
+                    target: &probe.url,
+                    on_timeout,
+                    probing: Box::pin(http::probe(probe, self, body_limits).map_err(failed)),
+                }
+            }
+            ProbeSpec::Tcp(probe) => {
+                let on_timeout = critical(format!("dial tcp {}: i/o timeout", probe.address));
+                PreparedProbe {
+                    target: &probe.address,
+                    on_timeout,
+                    probing: Box::pin(self.tcp(probe).map_err(|error| error.to_string())),
+                }
+            }
+            ProbeSpec::Udp(address) => {
+                // A UDP service need not reply, so a timeout counts as a success. The DNS lookup
+                // gets only half of the time, or a hanging lookup would wrongly pass the check.
+                let lookup_time_max = request.timeout / 2;
+                let on_timeout = udp::success(address);
+                let probing = udp::probe(address, &self.resolver, lookup_time_max);
+                PreparedProbe {
+                    target: address,
+                    on_timeout,
+                    probing: Box::pin(probing.map_err(|error| error.to_string())),
+                }
+            }
+            ProbeSpec::Grpc(probe) => {
+                let on_timeout = critical(
+                    grpc_health::error(grpc_health::DEADLINE_EXCEEDED, "context deadline exceeded")
+                        .to_string(),
+                );
+                PreparedProbe {
+                    target: &probe.address,
+                    on_timeout,
+                    probing: Box::pin(h2::grpc(probe, self)),
+                }
+            }
+            ProbeSpec::H2ping(probe) => {
+                let address = &probe.address;
+                let on_timeout = format!("HTTP/2 ping {address}: no answer within {timeout}");
+                PreparedProbe {
+                    target: address,
+                    on_timeout: critical(on_timeout),
+                    probing: Box::pin(h2::ping(probe, self)),
+                }
+            }
+            ProbeSpec::Script(args) => PreparedProbe {
+                target: "",
+                on_timeout: timed_out(),
+                probing: Box::pin(script::probe(args, bytes_max)),
+            },
+            ProbeSpec::Docker(probe) => {
+                let probing = docker::probe(probe, self, bytes_max);
+                let probing = probing.map_err(|error| format!("docker: {error}"));
+                PreparedProbe {
+                    target: &self.engine.address,
+                    on_timeout: timed_out(),
+                    probing: Box::pin(probing),
+                }
+            }
         }
     }
 

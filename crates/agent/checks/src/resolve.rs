@@ -4,7 +4,7 @@
 //! result on a watch channel. All checks that need the same name wait on that channel, and a
 //! successful result is reused for a moment.
 //!
-//! Invariant: at most [`LOOKUPS_MAX`] threads wait for the system's resolver, and at most one for
+//! Invariant: at most [`THREADS_MAX`] threads wait for the system's resolver, and at most one for
 //! each name, even if the checks that started them have ended.
 
 use std::collections::HashMap;
@@ -18,6 +18,20 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tribune_os::net::interfaces::index_of;
+
+/// The maximum number of threads that wait for the system's resolver, so that a dead name server
+/// cannot block all of the runtime's threads.
+const THREADS_MAX: usize = 64;
+/// How long a successful lookup is cached. This is long enough for checks of one host that run
+/// together to share it, and short enough for each check to see a change at its next run.
+const CACHED_FOR: Duration = Duration::from_secs(1);
+/// Once the cache has this many entries, the resolver deletes the expired ones.
+const CACHE_CLEANUP_ENTRIES: usize = 1024;
+/// The maximum number of pending lookups, which is about as many as a large agent has checks. Their
+/// tasks need a few MiB in total.
+const PENDING_MAX: usize = 16 * 1024;
+/// The maximum number of addresses to use for one name. Further ones are ignored.
+const ADDRESSES_MAX: usize = 8;
 
 /// Resolves host names, and caches the results briefly. Clones share the cache.
 #[derive(Clone)]
@@ -33,17 +47,16 @@ pub(super) struct Resolver {
 /// Looks up the addresses of a host, and blocks the thread meanwhile.
 type SystemResolver = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
-/// Lookups under way, and recent answers.
+/// The pending lookups, and recent results.
 #[derive(Default)]
 struct Lookups {
     by_host: HashMap<String, Lookup>,
-    /// The running DNS lookups. A lookup continues after the health check that started it has
-    /// ended, and the next check for the same host waits for it instead of starting another. A host
-    /// whose lookup hangs therefore blocks only one thread.
+    /// The tasks of the pending lookups. A lookup outlives the health check that started it, so
+    /// that the next check of a hanging host waits for it instead of blocking another thread.
     tasks: JoinSet<()>,
 }
 
-/// One lookup, which may still be under way.
+/// One lookup, which may still be pending.
 struct Lookup {
     started: Instant,
     /// Holds `None` until the lookup has ended.
@@ -79,20 +92,6 @@ pub(super) enum LookupError {
     #[error("{0}")]
     Temporary(String),
 }
-
-/// The maximum number of threads that wait for the system's resolver, so that a dead name server
-/// cannot block all of the runtime's threads.
-const LOOKUPS_MAX: usize = 64;
-/// How long an answer is cached. This is long enough for checks of one host that run together to
-/// share it, and short enough for each check to see a change at its next run.
-const SHARED_FOR: Duration = Duration::from_secs(1);
-/// Once the cache has this many entries, the resolver deletes the expired ones.
-const ANSWERS_MAX: usize = 1024;
-/// The maximum number of pending lookups, which is about as many as a large agent has checks. Their
-/// tasks need a few MiB in total.
-const UNDER_WAY_MAX: usize = 16 * 1024;
-/// The maximum number of addresses to use for one name. Further ones are ignored.
-const ADDRESSES_MAX: usize = 8;
 
 fn is_link_local(ip: IpAddr) -> bool {
     match ip.to_canonical() {
@@ -165,7 +164,7 @@ impl Resolver {
     ) -> Self {
         Resolver {
             lookups: Arc::default(),
-            threads: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
             system: Arc::new(system),
             refuses_link_local: false,
         }
@@ -204,10 +203,10 @@ impl Resolver {
 
         // Remove the finished tasks, so that only pending ones count towards the limit.
         while tasks.try_join_next().is_some() {}
-        if tasks.len() >= UNDER_WAY_MAX {
+        if tasks.len() >= PENDING_MAX {
             return None;
         }
-        if by_host.len() >= ANSWERS_MAX {
+        if by_host.len() >= CACHE_CLEANUP_ENTRIES {
             by_host.retain(|_, lookup| lookup.is_usable(now));
         }
 
@@ -235,16 +234,15 @@ impl Lookup {
     /// recently. A failure is never cached, and reaches only the checks that were already waiting.
     fn is_usable(&self, now: Instant) -> bool {
         match &*self.result.borrow() {
-            // The DNS lookup has no result yet, so it is usable only while its task is still
-            // running. `has_changed` fails once that task has ended and dropped the channel's
-            // sender.
+            // `has_changed` fails if the lookup's task has ended without sending a result.
             None => self.result.has_changed().is_ok(),
-            Some(Ok(_)) => now.duration_since(self.started) < SHARED_FOR,
+            Some(Ok(_)) => now.duration_since(self.started) < CACHED_FOR,
             Some(Err(_)) => false,
         }
     }
 }
 
+/// Waits for a free thread, asks the system's resolver for `host`, and publishes the result.
 async fn run_lookup(
     system: Arc<SystemResolver>,
     threads: Arc<Semaphore>,
@@ -255,8 +253,7 @@ async fn run_lookup(
         return;
     };
     let work = tokio::task::spawn_blocking(move || {
-        // The permit limits how many threads wait for the operating system's resolver. Move it into
-        // this closure, so that it is held until the blocking lookup returns.
+        // Hold the thread's permit until the blocking lookup returns.
         let _permit = permit;
         let mut found = system(&host)?;
         found.truncate(ADDRESSES_MAX);
@@ -324,7 +321,7 @@ mod tests {
         assert_eq!(lookups.load(Ordering::SeqCst), 1);
         resolver.find("b:1").await.unwrap();
         assert_eq!(lookups.load(Ordering::SeqCst), 2);
-        tokio::time::advance(SHARED_FOR).await;
+        tokio::time::advance(CACHED_FOR).await;
         resolver.find("a:1").await.unwrap();
         assert_eq!(lookups.load(Ordering::SeqCst), 3);
     }
@@ -343,14 +340,14 @@ mod tests {
             Ok(HERE.to_vec())
         });
         let limit = Duration::from_secs(1);
-        for _ in 0..2 * LOOKUPS_MAX {
+        for _ in 0..2 * THREADS_MAX {
             let asks = tokio::time::timeout(limit, resolver.find("dead:1"));
             let (found, ()) = tokio::join!(asks, tokio::time::advance(limit));
             assert!(found.is_err());
             // Lookups of other names go on.
             resolver.find("alive:1").await.unwrap();
         }
-        assert_eq!(resolver.threads.available_permits(), LOOKUPS_MAX - 1);
+        assert_eq!(resolver.threads.available_permits(), THREADS_MAX - 1);
         // Waiting lookups get the answer.
         let released = async { drop(release) };
         let (found, ()) = tokio::join!(resolver.find("dead:1"), released);

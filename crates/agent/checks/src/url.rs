@@ -35,7 +35,7 @@ pub(super) enum UrlError {
 }
 
 /// The characters that a path or query must escape.
-const UNSAFE: &AsciiSet = &CONTROLS
+const MUST_ESCAPE: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
     .add(b'<')
@@ -89,7 +89,7 @@ fn password(url: &str) -> Option<&str> {
 
 /// Parses an absolute URL. The error does not contain the URL.
 pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
-    let (scheme, rest) = split_scheme(text);
+    let (scheme, rest) = split_scheme(text).unwrap_or(("", text));
     let is_tls = match scheme.to_ascii_lowercase().as_str() {
         "http" => false,
         "https" => true,
@@ -100,9 +100,21 @@ pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
     let (authority, path) = rest.split_at(authority_end);
     let (user, authority) = match authority.rsplit_once('@') {
         Some((user, authority)) => (Some(user.to_owned()), authority),
+        // The password contains an unescaped `/`, `?` or `#`, which has cut the authority short.
         None if password(text).is_some() => return Err(UrlError::InvalidUser),
         None => (None, authority),
     };
+    let authority = parse_authority(authority)?;
+    Ok(Url {
+        is_tls,
+        user,
+        authority,
+        path: request_path(path),
+    })
+}
+
+/// Parses `host` or `host:port`.
+fn parse_authority(authority: &str) -> Result<Authority, UrlError> {
     if authority.is_empty() || authority.starts_with(':') {
         return Err(UrlError::NoHost);
     }
@@ -116,18 +128,12 @@ pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
     if has_port && authority.port_u16().is_none() {
         return Err(UrlError::InvalidPort(colon_and_port.to_owned()));
     }
-    Ok(Url {
-        is_tls,
-        user,
-        authority,
-        path: request_path(path),
-    })
+    Ok(authority)
 }
 
-/// The target of a redirection from `base` to `location`.
+/// The target of a redirect from `base` to `location`.
 pub(super) fn join(base: &Url, location: &str) -> Result<Url, UrlError> {
-    let (scheme, _) = split_scheme(location);
-    if !scheme.is_empty() {
+    if split_scheme(location).is_some() {
         return parse(location);
     }
     if location.starts_with("//") {
@@ -189,20 +195,18 @@ impl Url {
 
 /// Percent-encodes unsafe characters, so that a URL looks as it does in Go's error messages.
 pub(super) fn printed(text: &str) -> String {
-    utf8_percent_encode(text, UNSAFE).to_string()
+    utf8_percent_encode(text, MUST_ESCAPE).to_string()
 }
 
-/// Splits a URL at the colon after its scheme. The scheme is empty if the URL has no valid one.
-fn split_scheme(text: &str) -> (&str, &str) {
-    let Some((scheme, rest)) = text.split_once(':') else {
-        return ("", text);
-    };
+/// Splits a URL at the colon after its scheme. Returns `None` if the URL has no valid scheme.
+fn split_scheme(text: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = text.split_once(':')?;
     let starts_with_letter = scheme.starts_with(|symbol: char| symbol.is_ascii_alphabetic());
     let in_scheme = |symbol: char| symbol.is_ascii_alphanumeric() || "+-.".contains(symbol);
     if starts_with_letter && scheme.chars().all(in_scheme) {
-        (scheme, rest)
+        Some((scheme, rest))
     } else {
-        ("", text)
+        None
     }
 }
 

@@ -1,6 +1,8 @@
 //! Converts service and check definitions of files into the spelling of the HTTP API: a key may be
-//! `enable_tag_override` or `EnableTagOverride` and becomes the latter. The agent's core validates
-//! the definitions, just like definitions from the API.
+//! `enable_tag_override` or `EnableTagOverride` and becomes the latter. A `Reader` walks a
+//! definition along the `Schema` of the API's type, which lists the fields and their types. The
+//! agent's core validates the definitions, just like definitions from the API.
+//!
 //! Invariant: the result holds only fields of the API's types, each with a value of its type.
 
 use std::sync::LazyLock;
@@ -32,17 +34,15 @@ pub fn check(path: &str, value: &Value, complaints: &mut ErrorCollector) -> Json
         schema: &SCHEMA,
         complaints,
     }
-    .object(CHECK, path, value)
+    .object(STANDALONE_CHECK, path, value)
 }
 
 // The names of the API's types in a `Schema`.
 const SERVICE: &str = "ServiceDefinition";
-/// The name under which `Schema` lists the fields of a standalone check, one that is not nested in
-/// a service definition.
-const CHECK: &str = "CheckRegistration";
-/// The name under which `Schema` lists the fields of a check that is nested in a service
-/// definition.
-const CHECK_OF_SERVICE: &str = "CheckDefinition";
+/// The API's type for a check that is defined outside a service.
+const STANDALONE_CHECK: &str = "CheckRegistration";
+/// The API's type for a check inside a service definition.
+const NESTED_CHECK: &str = "CheckDefinition";
 
 /// The API's field for a service's check. It holds only one check, but a configuration file may
 /// have several `check` blocks, which are then moved to the `Checks` list.
@@ -50,11 +50,11 @@ const ONE_CHECK: &str = "Check";
 
 /// Keys that only apply to a standalone check. In a check nested inside a service, they are
 /// accepted and have no effect.
-const CHECK_ONLY: [&str; 2] = ["service_id", "token"];
+const STANDALONE_CHECK_KEYS: [&str; 2] = ["service_id", "token"];
 
 /// Keys for editions of Consul with several tenants. They are accepted and have no effect, so that
 /// one file can serve both editions.
-const TENANCY: [&str; 2] = ["namespace", "partition"];
+const TENANCY_KEYS: [&str; 2] = ["namespace", "partition"];
 
 /// Keys that definitions had before Consul 1.4, and what replaces them.
 const REMOVED_KEYS: [(&str, &str); 2] = [
@@ -62,9 +62,8 @@ const REMOVED_KEYS: [(&str, &str); 2] = [
     ("proxy_destination", "proxy.destination_service_name"),
 ];
 
-/// Converts values from a configuration file to the types that `type_check` describes, and records
-/// each mistake in `complaints`. The `path` of a value, such as `service.check`, is used in
-/// messages.
+/// Converts values from a configuration file to the API's types in `schema`, and records each
+/// mistake in `complaints`. The `path` of a value, such as `service.check`, is used in messages.
 struct Reader<'r> {
     schema: &'static Schema,
     complaints: &'r mut ErrorCollector,
@@ -77,12 +76,7 @@ impl Reader<'_> {
         let members = self.complaints.object_members(path, value);
         for member in members.unwrap_or_default() {
             let member_path = join(path, &member.key);
-            let is_alias_of_id = type_name == CHECK && is_same_field(&member.key, "check_id");
-            let key = if is_alias_of_id {
-                "id"
-            } else {
-                member.key.as_str()
-            };
+            let key = resolve_alias(type_name, &member.key);
             let fields = self.schema.fields(type_name);
             let field = fields
                 .iter()
@@ -170,6 +164,15 @@ impl Reader<'_> {
     }
 }
 
+/// Returns `id` for the key `check_id` of a standalone check, and other keys unchanged.
+fn resolve_alias<'k>(type_name: &str, key: &'k str) -> &'k str {
+    if type_name == STANDALONE_CHECK && is_same_field(key, "check_id") {
+        "id"
+    } else {
+        key
+    }
+}
+
 /// Sets a field of an object. A repeated list or object is merged with the earlier one, and any
 /// other repeated value replaces it.
 fn insert_or_merge(object: &mut Map<String, Json>, name: &str, json: Json) {
@@ -184,10 +187,13 @@ fn insert_or_merge(object: &mut Map<String, Json>, name: &str, json: Json) {
 
 /// Whether a key that is not a field of `type_name` is accepted anyway, without any effect.
 fn is_ignored_key(type_name: &str, key: &str) -> bool {
-    if TENANCY.iter().any(|name| is_same_field(name, key)) {
+    if TENANCY_KEYS.iter().any(|name| is_same_field(name, key)) {
         return true;
     }
-    type_name == CHECK_OF_SERVICE && CHECK_ONLY.iter().any(|name| is_same_field(name, key))
+    type_name == NESTED_CHECK
+        && STANDALONE_CHECK_KEYS
+            .iter()
+            .any(|name| is_same_field(name, key))
 }
 
 /// Suggests what to write instead of an unknown key. `block` is the path in front of the key.
@@ -392,7 +398,7 @@ mod tests {
             ("tls_skip_verif", "tls_skip_verify"),
         ] {
             assert_eq!(
-                nearest(key, fields.fields(CHECK)).as_deref(),
+                nearest(key, fields.fields(STANDALONE_CHECK)).as_deref(),
                 Some(expected)
             );
         }

@@ -164,13 +164,12 @@ pub fn reload(
         running: Some(&running.config.network),
     };
     let mut loaded = load_for(args, host)?;
-    // Some settings cannot change without a restart. Reset those to the values that the agent is
-    // currently running with, and then rebuild `loaded.config` from the resulting settings.
+    // Rebuild the configuration with the running values of the settings that need a restart.
     let need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
     let mut findings = Findings::default();
     loaded.config = build::build(&loaded.settings, host, &mut findings);
-    // The configuration has just been rebuilt with the old values of the settings that need a
-    // restart. Check it only for errors, because `load_for` has already collected the warnings.
+    // Only the errors of the rebuilt configuration matter, because `load_for` has already collected
+    // the warnings.
     findings.finish()?;
     Ok(Reloaded {
         loaded,
@@ -199,9 +198,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     let remarks = std::mem::take(&mut findings.remarks);
     let warnings = findings.finish()?;
 
-    // Collect the configuration keys that the operator has set but that Tribune does not implement,
-    // so that the agent can warn about them. Leave out a key whose value asks for nothing, such as
-    // its default.
+    // A key without effect deserves no warning if its value asks for nothing, as its default does.
     let unused = settings
         .rows()
         .filter(|(row, value)| !row.used && row.asks_for_change(value))

@@ -20,9 +20,8 @@ pub struct Settings {
     values: SortedMap<&'static str, Json>,
     /// Where the user set each key, such as `-bind` or `encrypt at a.json:1:3`, for error messages.
     origins: SortedMap<&'static str, String>,
-    /// Records where a map setting, such as `kv_replication`, was given different values for the
-    /// same name, so that the last one replaced the others. Each pair is the setting's key and the
-    /// name within the map.
+    /// The entries of map settings, such as `kv_replication`, whose value a different one has
+    /// replaced. Each pair is the setting's key and the name within the map.
     overridden: SortedSet<(&'static str, String)>,
     /// True with `-dev`, under which some keys have other defaults.
     dev: bool,
@@ -60,7 +59,7 @@ impl Settings {
             (Json::Object(map), Json::Object(more)) => {
                 for (name, value) in more {
                     let previous = map.insert(name.clone(), value.clone());
-                    if previous.is_some_and(|previous| differs(&previous, &value)) {
+                    if previous.is_some_and(|previous| differs_ignoring_case(&previous, &value)) {
                         self.overridden.insert((key, name));
                     }
                 }
@@ -209,7 +208,7 @@ impl Settings {
 }
 
 /// Compares two values without regard to case, because names such as a datacenter's ignore case.
-fn differs(one: &Json, other: &Json) -> bool {
+fn differs_ignoring_case(one: &Json, other: &Json) -> bool {
     !one.to_string().eq_ignore_ascii_case(&other.to_string())
 }
 

@@ -85,6 +85,13 @@ fn resolve_relative_paths(directory: &Path, settings: &mut Settings) {
     }
 }
 
+/// Recognises the sample configuration of Tribune's package by its name and two of its values.
+fn is_packaged_sample(file: &Path, settings: &Settings) -> bool {
+    file.ends_with("tribune.hcl")
+        && settings.get::<i64>("bootstrap_expect") == 1
+        && settings.get::<String>("bind_addr") == "127.0.0.1"
+}
+
 /// Where the path of a configuration file or directory was found.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
@@ -116,8 +123,7 @@ impl Format {
     }
 }
 
-/// Reads the agent's configuration from its flags, files, directories and `-hcl` fragments, and
-/// merges their settings in order.
+/// The state of reading the configuration's sources, one after another.
 struct Sources<'a> {
     environment: &'a dyn Environment,
     findings: &'a mut Findings,
@@ -254,24 +260,14 @@ impl Sources<'_> {
         }
     }
 
-    /// Makes the configuration that `tribune setup` wrote win over the sample `tribune.hcl`, which
-    /// is installed with the package.
-    ///
-    /// The sample is read later, and would turn each machine into a standalone server, so its
-    /// conflicting settings are dropped. If the data directory chosen by `setup` already exists,
-    /// the sample's `data_dir` is dropped too, so that the agent keeps using the data in that
-    /// directory.
+    /// Makes the configuration that `tribune setup` wrote win over the sample `tribune.hcl` of
+    /// Tribune's package. The sample is read later, and would turn each machine into a standalone
+    /// server, so its conflicting settings are dropped.
     fn prefer_setup_over_sample(&mut self, file: &Path, file_settings: &mut Settings) {
-        // Tribune's package installs a sample configuration file, `tribune.hcl`. Recognise that
-        // file by its name, and by two of the values that it sets.
-        let is_sample = file.ends_with("tribune.hcl")
-            && file_settings.get::<i64>("bootstrap_expect") == 1
-            && file_settings.get::<String>("bind_addr") == "127.0.0.1";
+        let is_sample = is_packaged_sample(file, file_settings);
         let setup_data_dir = file.with_file_name("data");
-        // The command `tribune setup` writes configuration files, which should win over the sample
-        // `tribune.hcl` from Tribune's package. Find out whether such files have already been read.
-        // They can be recognised by two settings: they turn on `paths_relative_to_file`, and set
-        // `data_dir` to the `data` directory next to them.
+        // The files of `tribune setup` can be recognised by two settings: they turn on
+        // `paths_relative_to_file`, and set `data_dir` to the `data` directory next to them.
         let is_read_after_setup = self.settings.get("paths_relative_to_file")
             && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&setup_data_dir);
         if !is_sample || !is_read_after_setup {
@@ -279,6 +275,7 @@ impl Sources<'_> {
         }
 
         let mut ignored = vec!["server", "bootstrap_expect", "bind_addr"];
+        // If the data directory of `tribune setup` exists, the agent must keep using its data.
         if self.environment.is_dir(&setup_data_dir).unwrap_or(false) {
             ignored.push("data_dir");
         }

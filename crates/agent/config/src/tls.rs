@@ -12,6 +12,20 @@ use tribune_client::tls::TlsFiles;
 use super::error::Findings;
 use super::settings::Settings;
 
+/// The accepted values of `tls_min_version`, including older spellings such as `tls12`.
+const VERSIONS: &[&str] = &[
+    "TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3", "tls10", "tls11", "tls12", "tls13",
+];
+
+/// The groups of the key exchange that `tls_ecdh_curves` may name.
+const CURVES: [(&str, NamedGroup); 5] = [
+    ("X25519MLKEM768", NamedGroup::X25519MLKEM768),
+    ("X25519", NamedGroup::X25519),
+    ("P-256", NamedGroup::secp256r1),
+    ("P-384", NamedGroup::secp384r1),
+    ("P-521", NamedGroup::secp521r1),
+];
+
 /// The TLS settings of a listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsListener {
@@ -90,10 +104,9 @@ impl GrpcConfig {
         let mut tls = TlsListener::read(settings, "grpc", findings);
         let is_tls_requested =
             settings.is_set("ports.grpc_tls") || settings.is_set("addresses.grpc_tls");
-        // A server may open the gRPC TLS port even if the configuration does not mention it. An
-        // operator who requires client certificates for HTTPS would not expect a second port that
-        // accepts clients without one. So unless the operator has configured that port or its
-        // `verify_incoming`, it takes over the HTTPS requirement.
+        // A server may open the gRPC TLS port by default. An operator who requires client
+        // certificates for HTTPS would not expect that port to accept clients without one, so it
+        // inherits the requirement unless it is configured itself.
         if https.verify_incoming
             && !is_tls_requested
             && !settings.is_set("tls.grpc.verify_incoming")
@@ -170,11 +183,6 @@ impl From<&TlsListener> for TlsFiles {
     }
 }
 
-/// The accepted values of `tls_min_version`, including older spellings such as `tls12`.
-const VERSIONS: &[&str] = &[
-    "TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3", "tls10", "tls11", "tls12", "tls13",
-];
-
 /// Returns the agent's own certificate files if health checks are configured to use them.
 pub fn for_checks(settings: &Settings, rpc: &RpcTls) -> Option<TlsFiles> {
     if !settings.get::<bool>("enable_agent_tls_for_checks") {
@@ -229,15 +237,6 @@ pub fn provider(
     }
     with_curves(with_suites(&listener.cipher_suites)?, &listener.curves)
 }
-
-/// The groups of the key exchange that `tls_ecdh_curves` may name.
-const CURVES: [(&str, NamedGroup); 5] = [
-    ("X25519MLKEM768", NamedGroup::X25519MLKEM768),
-    ("X25519", NamedGroup::X25519),
-    ("P-256", NamedGroup::secp256r1),
-    ("P-384", NamedGroup::secp384r1),
-    ("P-521", NamedGroup::secp521r1),
-];
 
 /// Restricts `provider` to the key exchange groups in `names`. A group that is listed in `CURVES`
 /// but that rustls does not support is skipped, so TLS handshakes use one of the remaining groups.

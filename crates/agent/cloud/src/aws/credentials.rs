@@ -28,6 +28,7 @@ const INTERACTIVE_KEYS: [&str; 4] = [
     "login_session",
 ];
 
+/// Returns the keys from the first source of credentials that has any.
 pub(super) async fn find(
     join: &CloudJoin,
     settings: &AwsSettings<'_>,
@@ -55,9 +56,8 @@ pub(super) async fn find(
     match sources.of_web_identity().await {
         Ok(Some(keys)) => return Ok(keys),
         Ok(None) => {}
-        // Try the next source of credentials only if the web identity is not fully configured. If
-        // its token file is unreadable, fail instead: the file may appear before the next attempt
-        // to join, and other credentials could belong to a different AWS account.
+        // Skip the web identity only if it is not fully configured. An unreadable token file is an
+        // error, because the file may appear before the next attempt to join.
         Err(CloudError::Settings(cause @ SettingsError::Incomplete(_))) => {
             log.ignore("the web identity", cause)
         }
@@ -134,10 +134,8 @@ impl Sources<'_> {
             ..
         } = self.settings;
         let mut profile = profile;
-        // If `AWS_PROFILE` is unset and the profile is not `default`, then `AWS_DEFAULT_PROFILE`
-        // must have selected the profile. Only some tools read `AWS_DEFAULT_PROFILE`, so its value
-        // may be meant for another program. If the selected profile is unusable, fall back to the
-        // profile `default`.
+        // Only some tools read `AWS_DEFAULT_PROFILE`, so its value may be meant for another
+        // program. If the profile that it chooses is unusable, fall back to the profile `default`.
         let is_chosen_by_aws_default_profile =
             environment.value("AWS_PROFILE").is_none() && profile.name != "default";
         if is_chosen_by_aws_default_profile {
@@ -151,10 +149,6 @@ impl Sources<'_> {
             };
             profile = default;
         }
-        // If the profile is misconfigured, log a warning and return `None`, so that the caller
-        // tries its next source of credentials. If the error may be temporary, return the error
-        // instead. Otherwise a brief outage could make the agent switch to the credentials of
-        // another AWS account.
         match self.of_profile(profile, log).await {
             Err(CloudError::Settings(cause)) if !stops_search(&cause) => {
                 warn_about_profile(log, profile, cause);
@@ -164,8 +158,9 @@ impl Sources<'_> {
         }
     }
 
-    /// Follows the chain of `source_profile` keys until it reaches credentials, and then assumes
-    /// the roles along that chain in reverse order.
+    /// Returns the keys of an AWS profile. A profile can name a role to assume, and a
+    /// `source_profile` with the credentials for that, which can name a role too. This follows the
+    /// chain until it reaches keys, and then assumes its roles in reverse order.
     async fn of_profile(
         &self,
         first: &Profile,
@@ -173,21 +168,11 @@ impl Sources<'_> {
     ) -> Result<Option<Keys>, CloudError> {
         let mut profile = first;
         let mut roles = Vec::new();
-        // An AWS profile can name a role to assume, and a `source_profile` that supplies the
-        // credentials for assuming it. That profile can name a role too. Follow these links and
-        // collect the roles in `roles`, until a profile supplies access keys. The loop yields
-        // `None` if it finds no keys. Any collected roles are then assumed with keys from the
-        // metadata service.
+        // The loop collects the roles of the chain, and yields the keys at its end. If it yields
+        // `None`, the roles are assumed with keys from the metadata service.
         let source_keys = loop {
-            // In a profile that is used as a source, static keys take precedence over `role_arn`.
-            // This allows a profile to name itself as its `source_profile`.
-            let is_source_with_keys = !roles.is_empty() && profile.keys().is_some();
-            let role_arn = if is_source_with_keys {
-                None
-            } else {
-                profile.value("role_arn")
-            };
-            let Some(arn) = role_arn else {
+            let is_source = !roles.is_empty();
+            let Some(arn) = role_to_assume(profile, is_source) else {
                 break keys_without_role(profile).await?;
             };
             let role = self.role(arn, profile);
@@ -264,6 +249,15 @@ impl Sources<'_> {
             settings: self.settings,
         }
     }
+}
+
+/// Returns the `role_arn` of a profile. In a profile that is the source of another, static keys
+/// take precedence over the role, so that a profile can name itself as its `source_profile`.
+fn role_to_assume(profile: &Profile, is_source: bool) -> Option<&str> {
+    if is_source && profile.keys().is_some() {
+        return None;
+    }
+    profile.value("role_arn")
 }
 
 /// True if this error from an AWS profile must end the search for credentials. These errors may be

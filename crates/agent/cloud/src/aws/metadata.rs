@@ -68,8 +68,10 @@ pub(super) async fn region(
     } else {
         let session = InstanceSession::open(settings, REGION_ACTION, time_max).await?;
         let call = session.call("dynamic/instance-identity/document");
-        let document: IdentityDocument =
-            call.json().await.map_err(|cause| session.explain(cause))?;
+        let document: IdentityDocument = call
+            .json()
+            .await
+            .map_err(|cause| session.explain_missing_token(cause))?;
         document.region
     };
     if region.is_empty() {
@@ -101,7 +103,10 @@ pub(super) async fn keys(settings: &AwsSettings<'_>) -> Result<Keys, CloudError>
 pub(super) async fn instance_keys(settings: &AwsSettings<'_>) -> Result<Keys, CloudError> {
     let action = "use the instance's IAM role, and there are no other AWS credentials";
     let session = InstanceSession::open(settings, action, METADATA_TIME_MAX).await?;
-    session.keys().await.map_err(|cause| session.explain(cause))
+    session
+        .keys()
+        .await
+        .map_err(|cause| session.explain_missing_token(cause))
 }
 
 async fn container_keys(settings: &AwsSettings<'_>, url: String) -> Result<Keys, CloudError> {
@@ -173,6 +178,7 @@ impl InstanceSession {
         }
     }
 
+    /// Asks for the name of the instance's IAM role, and then for that role's keys.
     async fn keys(&self) -> Result<Keys, CloudError> {
         const ROLES: &str = "meta-data/iam/security-credentials/";
         let roles = self.call(ROLES).text().await?;
@@ -194,7 +200,7 @@ impl InstanceSession {
 
     /// Replaces a 401 error with its real cause. That status only says that the session token is
     /// missing, so the error from the request for the token is more useful.
-    fn explain(self, error: CloudError) -> CloudError {
+    fn explain_missing_token(self, error: CloudError) -> CloudError {
         match (error, self.token) {
             (
                 CloudError::Failed {

@@ -66,8 +66,8 @@ const UNSUPPORTED: [Unsupported; 4] = [
         advice: "set endpoint and AZURE_AUTHORITY_HOST",
     },
 ];
-/// The variable `ARM_USE_MSI` asks for a login with the machine's managed identity. If other
-/// credentials are usable, the agent ignores the variable, and logs a warning with this advice.
+/// `ARM_USE_MSI` asks for a login with the managed identity. It is ignored with a warning if other
+/// credentials are usable.
 const USE_MSI: Unsupported = Unsupported {
     variables: &["ARM_USE_MSI"],
     advice: "to use the managed identity, remove the client secret, token file or certificate",
@@ -101,7 +101,7 @@ impl Account<'_> {
         let secret = self
             .join
             .value("secret_access_key")
-            .or(self.variable("CLIENT_SECRET"));
+            .or(self.arm_or_azure_variable("CLIENT_SECRET"));
         if let Some(secret) = secret {
             // Consul's documentation shows the secret in single quotes, which are not a part of it.
             let secret = secret.trim_matches('\'');
@@ -134,13 +134,13 @@ impl Account<'_> {
         if let Some(id) = self
             .join
             .value("subscription_id")
-            .or(self.variable("SUBSCRIPTION_ID"))
+            .or(self.arm_or_azure_variable("SUBSCRIPTION_ID"))
         {
             return Ok(id.to_owned());
         }
         let action = "get the subscription from the instance, as subscription_id is not set";
         let path = "instance/compute/subscriptionId?api-version=2021-02-01&format=text";
-        self.metadata(action, path).text().await
+        self.metadata_request(action, path).text().await
     }
 
     fn workload_identity_login(&self, token_file: &Path) -> Result<Call, SettingsError> {
@@ -190,7 +190,7 @@ impl Account<'_> {
             }
         }
         let query = self.managed_identity_query("2018-02-01");
-        self.metadata(action, &format!("identity/oauth2/token?{query}"))
+        self.metadata_request(action, &format!("identity/oauth2/token?{query}"))
     }
 
     fn managed_identity_query(&self, api_version: &str) -> String {
@@ -203,8 +203,12 @@ impl Account<'_> {
         ])
     }
 
+    /// Returns the application that `tenant_id` and `client_id` name. Fails if either is missing.
     fn application(&self) -> Result<Application, SettingsError> {
-        let tenant_id = self.join.value("tenant_id").or(self.variable("TENANT_ID"));
+        let tenant_id = self
+            .join
+            .value("tenant_id")
+            .or(self.arm_or_azure_variable("TENANT_ID"));
         let (Some(tenant_id), Some(client_id)) = (tenant_id, self.client_id()) else {
             return Err(SettingsError::Incomplete("tenant_id and client_id"));
         };
@@ -220,18 +224,20 @@ impl Account<'_> {
     }
 
     fn client_id(&self) -> Option<&str> {
-        self.join.value("client_id").or(self.variable("CLIENT_ID"))
+        self.join
+            .value("client_id")
+            .or(self.arm_or_azure_variable("CLIENT_ID"))
     }
 
     /// Returns the variable `ARM_{name}`, which Consul reads, or else `AZURE_{name}`, which Azure's
     /// libraries read.
-    fn variable(&self, name: &str) -> Option<&str> {
+    fn arm_or_azure_variable(&self, name: &str) -> Option<&str> {
         self.environment
             .first(&[&format!("ARM_{name}"), &format!("AZURE_{name}")])
     }
 
     /// Builds a request to the machine's metadata service. `action` describes it in errors.
-    fn metadata(&self, action: &'static str, path: &str) -> Call {
+    fn metadata_request(&self, action: &'static str, path: &str) -> Call {
         let host = self.environment.value("AZURE_POD_IDENTITY_AUTHORITY_HOST");
         let host = base_url(host.unwrap_or("http://169.254.169.254"));
         Call::metadata(action, format!("{host}/metadata/{path}")).with_header("metadata", "true")
@@ -249,8 +255,7 @@ impl Application {
     /// Builds the application's token request. `field` is the form field that carries `proof`:
     /// either `client_secret` or `client_assertion`.
     fn login(&self, field: &str, proof: &str) -> Call {
-        // The token request needs `client_assertion_type` only if it contains a client assertion.
-        // Otherwise use an empty value, which makes `Call::login` omit that field.
+        // `Call::login` leaves out a field whose value is empty.
         let assertion_type = if field == "client_assertion" {
             ASSERTION_TYPE
         } else {

@@ -24,8 +24,8 @@ const PROJECT_VARIABLES: [&str; 4] = [
     "GOOGLE_PROJECT",
     "CLOUDSDK_CORE_PROJECT",
 ];
-/// Google's tools can charge API quota to a separate "quota project". If one is configured, Tribune
-/// logs a warning that it ignores the setting. This text is the explanation in that warning.
+/// The explanation in the warning about an ignored "quota project", a separate project to which
+/// Google's tools can charge API quota.
 const QUOTA_ADVICE: &str = "requests count against the project that is searched";
 /// How an error names the credentials that come from the metadata server.
 pub(super) const INSTANCE_ORIGIN: &str = "the instance's service account";
@@ -89,8 +89,8 @@ pub(super) struct Account {
 
 impl Account {
     /// Logs in with a credentials file. `endpoint` is the API that will receive the access token.
-    /// The login fails if that is the public Google Cloud, but the credentials belong to a separate
-    /// installation of Google Cloud (a "universe").
+    /// Fails if that API is in the public Google Cloud, but the credentials belong to another
+    /// universe.
     pub async fn of_file(
         path: &Path,
         endpoint: &str,
@@ -113,9 +113,8 @@ impl Account {
         environment: &Environment,
         endpoint: &str,
     ) -> Result<Account, CloudError> {
-        // If a request below fails, the error message is "cannot " followed by this text.
         let action = "use the instance's service account, and there is no credentials_file";
-        let call = metadata(
+        let call = metadata_request(
             environment,
             action,
             "instance/service-accounts/default/token",
@@ -124,7 +123,7 @@ impl Account {
         if universe::is_public(endpoint) {
             // A metadata server in the public Google Cloud may not know the path `universe/`, so an
             // error or a response that is not a domain name is ignored.
-            let answer = metadata(environment, action, "universe/universe-domain")
+            let answer = metadata_request(environment, action, "universe/universe-domain")
                 .text()
                 .await;
             if let Ok(domain) = answer
@@ -152,7 +151,7 @@ impl Account {
             return Ok(name.to_owned());
         }
         let action = "get the project from the instance, as project_name is not set";
-        let call = metadata(environment, action, "project/project-id");
+        let call = metadata_request(environment, action, "project/project-id");
         let project = match call.text().await {
             Ok(project) => project.trim().to_owned(),
             Err(error) => {
@@ -163,18 +162,23 @@ impl Account {
                 fallback.ok_or(error)?.to_owned()
             }
         };
-        for name in PROJECT_VARIABLES {
-            let names_other_project = environment
-                .value(name)
-                .is_some_and(|other| other != project);
-            if names_other_project {
-                log.ignore(
-                    name,
-                    format!("it searches {project}, unless project_name is set"),
-                );
-            }
-        }
+        warn_about_other_projects(&project, environment, log);
         Ok(project)
+    }
+}
+
+/// Warns about each environment variable that names a project other than the searched `project`.
+fn warn_about_other_projects(project: &str, environment: &Environment, log: &mut SearchLog) {
+    for name in PROJECT_VARIABLES {
+        if environment
+            .value(name)
+            .is_some_and(|other| other != project)
+        {
+            log.ignore(
+                name,
+                format!("it searches {project}, unless project_name is set"),
+            );
+        }
     }
 }
 
@@ -205,7 +209,7 @@ pub(super) fn gcloud_files(environment: &Environment) -> Vec<PathBuf> {
 
 /// Builds a request for `path` to the instance's metadata server. `action` describes the purpose of
 /// the request for error messages.
-fn metadata(environment: &Environment, action: &'static str, path: &str) -> Call {
+fn metadata_request(environment: &Environment, action: &'static str, path: &str) -> Call {
     let host = environment.first(&["GCE_METADATA_HOST", "GCE_METADATA_ROOT"]);
     let host = host
         .unwrap_or("169.254.169.254")

@@ -1,6 +1,10 @@
 //! Google's file with application default credentials, and the requests that exchange them for an
 //! access token.
 //!
+//! `KeyFile::access_token` first logs in, with a request that depends on the type of the
+//! credentials. If the file names a service account to impersonate, a second request exchanges the
+//! token from the login for a token of that account.
+//!
 //! Source: google-auth 2.63; Google's AIP-4117; RFC 7523, section 2.1; RFC 8693.
 
 use std::path::PathBuf;
@@ -18,7 +22,7 @@ use crate::error::{CallError, CloudError, SettingsError};
 use crate::settings::read_file;
 use crate::{jwt, oauth};
 
-const SCOPE: &str = "https://www.googleapis.com/auth/compute.readonly";
+const READ_ONLY_SCOPE: &str = "https://www.googleapis.com/auth/compute.readonly";
 const IMPERSONATION_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 const TOKEN_URI_DEFAULT: &str = "https://oauth2.googleapis.com/token";
 
@@ -94,35 +98,35 @@ impl KeyFile {
     }
 
     /// Logs in with the credentials in this file, and returns an access token. If the file names a
-    /// service account to impersonate, the token from the login is used to request a token for that
-    /// account, which is returned instead.
+    /// service account to impersonate, the token belongs to that account.
     pub async fn access_token(&self) -> Result<String, CloudError> {
         let now = Timestamp::now();
         let url = &self.service_account_impersonation_url;
         if url.is_empty() {
-            return oauth::access_token(&self.login(SCOPE, now).await?).await;
+            return oauth::access_token(&self.login(READ_ONLY_SCOPE, now).await?).await;
         }
         let source = self.login_credentials();
         let login = source.login(IMPERSONATION_SCOPE, now).await?;
         let source_token = oauth::access_token(&login).await?;
-        // `Call::list` is used here only as a convenient way to build a request with a bearer
-        // token. `iam.serviceAccounts.getAccessToken` is the permission that the error message
-        // names if Google denies the request.
-        let call = Call {
-            action: "impersonate the service account",
-            method: Method::POST,
-            body: json!({ "delegates": self.delegates, "scope": [SCOPE] }).to_string(),
-            ..Call::list(
-                "iam.serviceAccounts.getAccessToken",
-                url.clone(),
-                &source_token,
-            )
-        };
-        let call = call.with_header("content-type", "application/json");
+        let call = self.impersonation_request(&source_token);
         let response: ImpersonatedToken = call.json().await?;
         response
             .access_token
             .ok_or_else(|| call.failed(CallError::NoAccessToken))
+    }
+
+    /// Builds the request that exchanges `source_token` for a token of the impersonated account.
+    fn impersonation_request(&self, source_token: &str) -> Call {
+        let permission = "iam.serviceAccounts.getAccessToken";
+        let url = self.service_account_impersonation_url.clone();
+        // `Call::list` supplies the bearer token, and names `permission` if Google denies access.
+        let call = Call {
+            action: "impersonate the service account",
+            method: Method::POST,
+            body: json!({ "delegates": self.delegates, "scope": [READ_ONLY_SCOPE] }).to_string(),
+            ..Call::list(permission, url, source_token)
+        };
+        call.with_header("content-type", "application/json")
     }
 
     /// Returns the credentials to log in with. A file of the type `impersonated_service_account`
@@ -257,7 +261,7 @@ mod tests {
 
     async fn login(content: &str) -> Result<Call, CloudError> {
         read(content)?
-            .login(SCOPE, Timestamp::from_second(1000).unwrap())
+            .login(READ_ONLY_SCOPE, Timestamp::from_second(1000).unwrap())
             .await
     }
 
@@ -290,7 +294,7 @@ mod tests {
             .map(|part| serde_json::from_slice(&bytes(part)).unwrap());
         let header = json!({ "alg": "RS256", "typ": "JWT", "kid": "k1" });
         let claims = json!({
-            "iss": "join@shop.test", "scope": SCOPE, "aud": call.url, "iat": 1000, "exp": 1600,
+            "iss": "join@shop.test", "scope": READ_ONLY_SCOPE, "aud": call.url, "iat": 1000, "exp": 1600,
         });
         assert_eq!(parts.collect::<Vec<Value>>(), [header, claims]);
     }

@@ -49,12 +49,9 @@ pub(crate) async fn discover(
         return result.map_err(|error| error.with_credentials(&origin));
     }
 
-    // Try the credentials that the `gcloud` tool has saved on this machine. The operator did not
-    // choose them for the agent, so they may be unsuitable. Move on to the next credentials if the
-    // login fails, or if they lack the permission to list instances.
-    //
-    // An outage at Google is no sign that the credentials are unsuitable. So if the login fails for
-    // that reason, return the error instead of switching to another account.
+    // The operator did not choose the saved logins of `gcloud` for the agent, so skip one that
+    // fails or may not list instances. An outage at Google is no sign of an unsuitable login, so it
+    // ends the search instead of switching to another account.
     for path in account::gcloud_files(environment) {
         let origin = format!("the login of gcloud in {path:?}");
         match Account::of_file(&path, &endpoint, log).await {
@@ -110,7 +107,8 @@ async fn list(join: &CloudJoin, url: String, token: &str) -> Result<Addresses, C
         let call = Call::list("compute.instances.list", format!("{url}?{query}"), token);
         let page: Page = call.json().await?;
         for (scope, zone) in page.items {
-            if zone_pattern.is_match(scope.trim_start_matches("zones/")) {
+            let zone_name = scope.trim_start_matches("zones/");
+            if zone_pattern.is_match(zone_name) {
                 let matching = zone
                     .instances
                     .into_iter()

@@ -1,6 +1,8 @@
-//! Reads the rules of an ACL policy, in HCL or JSON. As in Consul, an unknown block is not an
-//! error, so that a policy written for a later version can be stored. Such a block causes a
-//! warning.
+//! Reads the rules of an ACL policy, in HCL or JSON. As in Consul, an unknown block only causes a
+//! warning, so that a policy written for a later version can be stored.
+//!
+//! A *named* rule is a block, such as `key "a" { policy = "read" }`, and an *unnamed* rule is an
+//! attribute, such as `operator = "read"`. The first word of either is its *keyword*.
 //!
 //! Source: Consul 2.1 documentation, "ACL rule configuration reference"; recordings random/acl*.
 
@@ -13,8 +15,7 @@ use crate::value::{Data, Member, Position, Value};
 
 /// The end of the warning about a repeated field, or a repeated rule such as `acl = "read"`.
 const TWICE: &str = "is set twice, and only the last one counts";
-/// The last words of the warning for an ACL policy that contains the same block twice, such as two
-/// `key "a" { .. }` blocks.
+/// The end of the warning about a repeated block, such as two `key "a" { .. }` blocks.
 const MERGED: &str = "is set twice: deny overrides write, which overrides list and read";
 /// Marks a rule for all names with a given prefix, as in `key_prefix`.
 const PREFIX_SUFFIX: &str = "_prefix";
@@ -67,49 +68,50 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     let mut policy = ParsedPolicy::default();
     let mut seen_blocks = HashSet::new();
     for Member { key, value, .. } in members(&root)? {
-        let key = key.to_lowercase();
-        let is_prefix = key.ends_with(PREFIX_SUFFIX);
-        let resource = Resource::parse(key.strip_suffix(PREFIX_SUFFIX).unwrap_or(&key));
+        let keyword = key.to_lowercase();
+        let is_prefix = keyword.ends_with(PREFIX_SUFFIX);
+        let resource = Resource::parse(keyword.strip_suffix(PREFIX_SUFFIX).unwrap_or(&keyword));
         // Rules for intentions are written inside `service` blocks, never at the top level.
         match resource.filter(|resource| *resource != Resource::Intention) {
             Some(resource) if resource.has_names() => {
-                add_named_rules(&mut policy, &mut seen_blocks, &key, resource, value)?;
+                add_named_rules(&mut policy, &mut seen_blocks, &keyword, resource, value)?;
             }
-            Some(resource) if !is_prefix => set_unnamed_rule(&mut policy, &key, resource, value)?,
-            _ => policy
-                .warnings
-                .push(format!("{key:?} is not a kind of rule, and has no effect")),
+            Some(resource) if !is_prefix => {
+                set_unnamed_rule(&mut policy, &keyword, resource, value)?
+            }
+            _ => policy.warnings.push(format!(
+                "{keyword:?} is not a kind of rule, and has no effect"
+            )),
         }
     }
     Ok(policy)
 }
 
-/// Adds the rules of blocks such as `key_prefix "a/" { .. }`, where `key` is the first word.
-/// `seen_blocks` holds the first word and the name of each earlier block, to detect repetitions.
+/// Adds the rules of blocks such as `key_prefix "a/" { .. }`. `seen_blocks` holds the keyword and
+/// the name of each earlier block, to detect repetitions.
 fn add_named_rules<'a>(
     policy: &mut ParsedPolicy,
     seen_blocks: &mut HashSet<(String, &'a str)>,
-    key: &str,
+    keyword: &str,
     resource: Resource,
     blocks: &'a Value,
 ) -> Result<(), PolicyError> {
     for block in members(blocks)? {
         let name = block.key.as_str();
         for body in items(&block.value) {
-            // `base_rule` only carries the resource, the name and the prefix flag. Its access
-            // level, `read`, is a dummy value. `rules_of` takes the real access level from the
-            // policy text in `body`.
+            // The access level `read` is a placeholder, which `rules_of` replaces with the one in
+            // `body`.
             let base_rule = Rule {
-                is_prefix: key.ends_with(PREFIX_SUFFIX),
+                is_prefix: keyword.ends_with(PREFIX_SUFFIX),
                 ..resource.read(name).rule()
             };
-            policy.rules.extend(rules_of(key, &base_rule, body)?);
-            let is_first = seen_blocks.insert((key.to_owned(), name));
+            policy.rules.extend(rules_of(keyword, &base_rule, body)?);
+            let is_first = seen_blocks.insert((keyword.to_owned(), name));
             if !is_first {
-                let warning = format!("at {}: {key} {name:?} {MERGED}", body.position);
+                let warning = format!("at {}: {keyword} {name:?} {MERGED}", body.position);
                 policy.warnings.push(warning);
             }
-            let field_warnings = ignored_fields(&base_rule, &members(body)?);
+            let field_warnings = warnings_about_fields(&base_rule, &members(body)?);
             policy.warnings.extend(field_warnings);
         }
     }
@@ -119,14 +121,14 @@ fn add_named_rules<'a>(
 /// Sets a rule such as `operator = "read"`, which replaces any earlier rule for that resource.
 fn set_unnamed_rule(
     policy: &mut ParsedPolicy,
-    key: &str,
+    keyword: &str,
     resource: Resource,
     value: &Value,
 ) -> Result<(), PolicyError> {
     let rules_before = policy.rules.len();
     policy.rules.retain(|rule| rule.resource != resource);
     if policy.rules.len() < rules_before {
-        let warning = format!("at {}: {key:?} {TWICE}", value.position);
+        let warning = format!("at {}: {keyword:?} {TWICE}", value.position);
         policy.warnings.push(warning);
     }
 
@@ -134,7 +136,7 @@ fn set_unnamed_rule(
     if let Some(access) = Access::parse(access_text, resource) {
         policy.rules.push(resource.need(access, "").rule());
     } else if !access_text.is_empty() {
-        let message = format!("{key} policy: {access_text:?}");
+        let message = format!("{keyword} policy: {access_text:?}");
         return Err(PolicyError::InvalidRule(value.position, message));
     }
     Ok(())
@@ -142,22 +144,22 @@ fn set_unnamed_rule(
 
 /// Returns the rules of one block, such as `service "web" { .. }`. `base_rule` supplies the
 /// resource, the name and the prefix flag.
-fn rules_of(key: &str, base_rule: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyError> {
+fn rules_of(keyword: &str, base_rule: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyError> {
     let fields = members(body)?;
-    let policy = last_field_value(&fields, "policy")?;
+    let access_text = last_field_value(&fields, "policy")?;
     let intentions = last_field_value(&fields, "intentions")?;
 
-    let mut requested = vec![(base_rule.resource, policy, "policy")];
+    let mut requested = vec![(base_rule.resource, access_text, "policy")];
     if base_rule.resource == Resource::Service && !intentions.is_empty() {
         requested.push((Resource::Intention, intentions, "intentions policy"));
     }
 
     let mut rules = Vec::new();
-    for (resource, access_text, label) in requested {
-        let Some(access) = Access::parse(access_text, resource) else {
+    for (resource, text, label) in requested {
+        let Some(access) = Access::parse(text, resource) else {
             let message = format!(
-                "{key} {label}: {}",
-                in_go_syntax(base_rule, policy, intentions)
+                "{keyword} {label}: {}",
+                in_go_syntax(base_rule, access_text, intentions)
             );
             return Err(PolicyError::InvalidRule(body.position, message));
         };
@@ -184,7 +186,7 @@ fn last_field_value<'a>(fields: &[&'a Member], name: &str) -> Result<&'a str, Po
 
 /// Returns a warning for each unknown or repeated field of a rule. A misplaced brace can turn a
 /// whole rule into a field of the previous rule, which would otherwise go unnoticed.
-fn ignored_fields(rule: &Rule, fields: &[&Member]) -> Vec<String> {
+fn warnings_about_fields(rule: &Rule, fields: &[&Member]) -> Vec<String> {
     let valid_keys: &[&str] = if rule.resource == Resource::Service {
         &["policy", "intentions"]
     } else {

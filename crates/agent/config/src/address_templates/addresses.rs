@@ -1,8 +1,9 @@
 //! The template functions that find, select, order and change addresses, such as `GetPrivateIP`.
-//! `machine` is always the list of all addresses of this machine's interfaces.
+//! `machine` is always the list of all addresses of this machine's interfaces. An address is
+//! *forwardable* if routers forward it, unlike a loopback or link-local one.
 //!
-//! Source: go-sockaddr 1.0 documentation, package template; the results match Consul 1.8.7's
-//! on the same interfaces.
+//! Source: go-sockaddr 1.0 documentation, package template; the results match Consul 1.8.7's on the
+//! same interfaces.
 
 use std::ops::Range;
 
@@ -95,9 +96,8 @@ fn call_without_arguments(name: &str, machine: Machine<'_>) -> Option<Result<Val
     })
 }
 
-/// Returns the addresses that satisfy `is_wanted`, on interfaces that are up. It skips addresses
-/// that routers do not forward, such as loopback and link-local ones. Addresses on the interface
-/// with the default route come first.
+/// Returns the forwardable addresses that satisfy `is_wanted`, on interfaces that are up. Addresses
+/// on the interface with the default route come first.
 fn active_addresses(
     machine: Machine<'_>,
     is_wanted: fn(&InterfaceAddress) -> bool,
@@ -110,8 +110,7 @@ fn active_addresses(
     sorted(found.cloned().collect(), "default,type,size")
 }
 
-/// Returns the addresses that satisfy `is_wanted`, even on interfaces that are down. It skips
-/// addresses that routers do not forward, such as loopback and link-local ones.
+/// Returns the forwardable addresses that satisfy `is_wanted`, even on interfaces that are down.
 fn forwardable_addresses(
     machine: Machine<'_>,
     is_wanted: fn(&InterfaceAddress) -> bool,
@@ -122,8 +121,7 @@ fn forwardable_addresses(
     sorted(found.cloned().collect(), "type,size")
 }
 
-/// Returns one address of the interfaces whose names match `pattern`. It skips addresses that
-/// routers do not forward, such as loopback and link-local ones.
+/// Returns one forwardable address of the interfaces whose names match `pattern`.
 fn interface_ip(pattern: &str, machine: Machine<'_>) -> Result<String, AddressError> {
     let mut found = with_interface_name(pattern, machine)?;
     found.retain(is_forwardable);
@@ -163,8 +161,7 @@ fn join(
 /// Returns the addresses of the interface with the default route. An IPv4 default route through a
 /// gateway takes precedence over any other default route.
 fn default_interfaces(machine: Machine<'_>) -> Addresses {
-    // Check whether any interface has an IPv4 default route through a gateway, which is what
-    // `has_default_route` means. Other kinds of default route are considered only if none has.
+    // `has_default_route` is true only for an IPv4 default route through a gateway.
     let has_gateway = machine
         .iter()
         .any(|address| address.interface.has_default_route);

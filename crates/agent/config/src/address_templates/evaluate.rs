@@ -10,6 +10,15 @@ use super::functions::{self, Machine};
 use super::parser::{Base, Branch, BranchKind, Command, Node, Operand, Pipeline, Template};
 use super::value::Value;
 
+/// The limit on evaluation steps. Each command and each iteration of `range` is one step.
+const STEPS_MAX: usize = 100_000;
+const OUTPUT_BYTES_MAX: usize = 1 << 20;
+/// The most bytes that a template may create or copy as values during one evaluation. Without this
+/// limit, a loop that keeps doubling a string would exhaust the memory.
+pub(super) const VALUE_BYTES_MAX: usize = 64 << 20;
+/// The nesting limit for blocks and for calls of named templates.
+const DEPTH_MAX: usize = 100;
+
 /// Runs the template and returns its output. Each `{{ .. }}` that prints nothing leaves the marker
 /// [`NOTHING`] in the output, so that the caller can tell where an expected address was not found.
 ///
@@ -30,15 +39,6 @@ pub fn evaluate(template: &Template, machine: Machine<'_>) -> Result<String, Eva
     evaluator.evaluate_nodes(&template.nodes, &all_addresses)?;
     Ok(evaluator.output)
 }
-
-/// The limit on evaluation steps. Each command and each iteration of `range` is one step.
-const STEPS_MAX: usize = 100_000;
-const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// The most bytes that a template may create or copy as values during one evaluation. Without this
-/// limit, a loop that keeps doubling a string would exhaust the memory.
-pub(super) const VALUE_BYTES_MAX: usize = 64 << 20;
-/// The nesting limit for blocks and for calls of named templates.
-const DEPTH_MAX: usize = 100;
 
 /// The state of one evaluation of a template.
 struct Evaluator<'a> {
@@ -148,10 +148,10 @@ impl Evaluator<'_> {
             let address = Value::Address(Box::new(address));
             match branch.condition.variables.as_slice() {
                 [] => {}
-                [element] => self.assign(element, address.clone())?,
-                [position, element, ..] => {
-                    self.assign(position, index)?;
-                    self.assign(element, address.clone())?;
+                [address_name] => self.assign(address_name, address.clone())?,
+                [index_name, address_name, ..] => {
+                    self.assign(index_name, index)?;
+                    self.assign(address_name, address.clone())?;
                 }
             }
             if self.evaluate_nodes(&branch.nodes, &address)? == Flow::Break {
@@ -183,6 +183,7 @@ impl Evaluator<'_> {
         Ok(Flow::Next)
     }
 
+    /// Runs the commands of a pipeline, and stores the last result in the pipeline's variables.
     fn evaluate_pipeline(
         &mut self,
         pipeline: &Pipeline,
@@ -215,7 +216,7 @@ impl Evaluator<'_> {
     }
 
     /// Adds the size of a new or copied value to the total, and fails if that exceeds the limit.
-    fn counted(&mut self, value: Value) -> Result<Value, EvaluationError> {
+    fn count_bytes(&mut self, value: Value) -> Result<Value, EvaluationError> {
         self.value_bytes = self.value_bytes.saturating_add(value.bytes());
         if self.value_bytes > VALUE_BYTES_MAX {
             return Err(EvaluationError::ValuesTooLarge {
@@ -284,7 +285,7 @@ impl Evaluator<'_> {
         let Some(name) = function else {
             return self.evaluate_operand(first, dot, values);
         };
-        self.counted(functions::call(name, values, self.machine)?)
+        self.count_bytes(functions::call(name, values, self.machine)?)
     }
 
     /// Evaluates an operand such as `$x.A.B`. As in Go's templates, the last name in the chain may
@@ -307,8 +308,8 @@ impl Evaluator<'_> {
                 value
             }
         };
-        value = self.counted(value)?;
-        let Some((method, fields)) = operand.fields.split_last() else {
+        value = self.count_bytes(value)?;
+        let Some((last_name, fields)) = operand.fields.split_last() else {
             return if arguments.is_empty() {
                 Ok(value)
             } else {
@@ -318,6 +319,6 @@ impl Evaluator<'_> {
         for field in fields {
             value = functions::field(&value, field, &[])?;
         }
-        functions::field(&value, method, &arguments)
+        functions::field(&value, last_name, &arguments)
     }
 }

@@ -59,13 +59,13 @@ pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
 
         let (action, is_comment) = without_comment(action)?;
         let (tokens, after_action) = tokens_of(action)?;
-        if is_comment {
-            if !tokens.is_empty() {
-                return Err(SyntaxError::TokenAfterComment);
+        if is_comment && !tokens.is_empty() {
+            return Err(SyntaxError::TokenAfterComment);
+        }
+        if !is_comment {
+            if tokens.is_empty() {
+                return Err(SyntaxError::EmptyAction);
             }
-        } else if tokens.is_empty() {
-            return Err(SyntaxError::EmptyAction);
-        } else {
             pieces.push(Piece::Action(tokens));
         }
         rest = after_action;
@@ -213,7 +213,7 @@ pub(crate) fn go_string(text: &str) -> Result<(String, &str), SyntaxError> {
         match rest.next() {
             None | Some('\n') => return Err(SyntaxError::UnclosedQuote),
             Some('"') => break,
-            Some('\\') => escaped(&mut rest, &mut bytes)?,
+            Some('\\') => push_escape(&mut rest, &mut bytes)?,
             Some(other) => push_utf8(&mut bytes, other),
         }
     }
@@ -222,7 +222,8 @@ pub(crate) fn go_string(text: &str) -> Result<(String, &str), SyntaxError> {
 }
 
 /// Appends the bytes that an escape sequence stands for. The backslash has already been consumed.
-fn escaped(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), SyntaxError> {
+fn push_escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), SyntaxError> {
+    // At the end of the text, a space stands in for the missing character.
     let kind = rest.next().unwrap_or(' ');
     let unknown = || SyntaxError::UnknownEscape(kind);
     let mut take_digits = |count: usize| -> String { rest.by_ref().take(count).collect() };

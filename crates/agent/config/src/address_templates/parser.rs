@@ -12,6 +12,16 @@ use super::functions;
 use super::lexer::{Piece, Token, TokenKind, split};
 use super::value::Value;
 
+/// The nesting limit for blocks, and for parentheses.
+const DEPTH_MAX: usize = 40;
+
+/// The most variables that one pipeline can set, as in `range $index, $item := ...`.
+const VARIABLES_MAX: usize = 2;
+
+const KEYWORDS: [&str; 10] = [
+    "end", "else", "if", "with", "range", "define", "block", "template", "break", "continue",
+];
+
 /// A template that can be evaluated.
 #[derive(Debug, Default)]
 pub struct Template {
@@ -105,12 +115,7 @@ pub fn parse(template: &str) -> Result<Template, SyntaxError> {
     }
 }
 
-/// The nesting limit for blocks, and for parentheses.
-const DEPTH_MAX: usize = 40;
-
-/// The most variables that one pipeline can set, as in `range $index, $item := ...`.
-const VARIABLES_MAX: usize = 2;
-
+/// Parses the blocks that span several actions, such as `if` to `end`.
 struct Parser {
     pieces: IntoIter<Piece>,
     /// The named templates that `define` and `block` have declared so far.
@@ -198,7 +203,7 @@ impl Parser {
         let otherwise = match ending {
             Ending::End => Vec::new(),
             Ending::Else(mut tokens) => match tokens.take_keyword() {
-                None if tokens.has_ended() => self.until_end()?,
+                None if tokens.has_ended() => self.nodes_until_end()?,
                 // In `else if` and `else with`, a single `end` closes both the inner and outer
                 // block.
                 Some(word @ ("if" | "with")) => {
@@ -221,12 +226,12 @@ impl Parser {
 
     /// Parses the body of a named template, and stores it under `name`.
     fn define(&mut self, name: String) -> Result<(), SyntaxError> {
-        let nodes = self.until_end()?;
+        let nodes = self.nodes_until_end()?;
         self.named.insert(name, nodes);
         Ok(())
     }
 
-    fn until_end(&mut self) -> Result<Vec<Node>, SyntaxError> {
+    fn nodes_until_end(&mut self) -> Result<Vec<Node>, SyntaxError> {
         match self.nodes()? {
             (nodes, Ending::End) => Ok(nodes),
             (_, Ending::Else(_)) => Err(SyntaxError::SecondElse),
@@ -234,10 +239,6 @@ impl Parser {
         }
     }
 }
-
-const KEYWORDS: [&str; 10] = [
-    "end", "else", "if", "with", "range", "define", "block", "template", "break", "continue",
-];
 
 /// The tokens of an action that are still to be parsed.
 struct Tokens {
@@ -305,7 +306,7 @@ impl Tokens {
 
     /// Parses a pipeline, up to the end of the action or a closing parenthesis.
     fn pipeline(&mut self) -> Result<Pipeline, SyntaxError> {
-        let (variables, declares) = self.variables();
+        let (variables, declares) = self.take_variables();
         let mut commands = Vec::new();
         loop {
             let first = self.operand()?;
@@ -326,21 +327,21 @@ impl Tokens {
     }
 
     /// Takes the variables in front of `:=` or `=`, and returns whether the operator was `:=`.
-    fn variables(&mut self) -> (Vec<String>, bool) {
+    fn take_variables(&mut self) -> (Vec<String>, bool) {
         // Look ahead on a copy of the token iterator. If no `:=` or `=` follows, the variable is an
         // ordinary operand and must not be consumed here.
-        let mut ahead = self.rest.clone();
+        let mut lookahead = self.rest.clone();
         let mut variables = Vec::new();
         while let Some(Token {
             kind: TokenKind::Variable(name),
             ..
-        }) = ahead.next()
+        }) = lookahead.next()
         {
             variables.push(name);
-            match ahead.next().map(|token| token.kind) {
+            match lookahead.next().map(|token| token.kind) {
                 Some(TokenKind::Sign(",")) => {}
                 Some(TokenKind::Sign(sign @ (":=" | "="))) if variables.len() <= VARIABLES_MAX => {
-                    self.rest = ahead;
+                    self.rest = lookahead;
                     return (variables, sign == ":=");
                 }
                 _ => break,
@@ -367,8 +368,7 @@ impl Tokens {
             TokenKind::Word(name) if functions::is_known(&name) => Base::Function(name),
             TokenKind::Word(name) => return Err(functions::unknown(name)),
             TokenKind::Sign("(") => Base::Pipeline(Box::new(self.parenthesized()?)),
-            // `Sign` is a punctuation token. `is_operand` and the previous arm have dealt with all
-            // punctuation except `.`, so this token is a dot.
+            // The only punctuation that can reach this arm is a dot.
             TokenKind::Sign(_) => Base::Dot,
         };
         while let Some(name) = self.take_attached_field() {

@@ -35,9 +35,8 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
     })
 }
 
-/// Keeps secrets out of syntax errors. The error for a value without quotes normally shows that
-/// value. If one of `keys` names a secret, as `token` does, this returns an error that omits the
-/// value.
+/// Replaces a syntax error that shows an unquoted value, if one of `keys` names a secret, as
+/// `token` does.
 fn without_secret(keys: &[(String, Position)], error: SyntaxError) -> SyntaxError {
     if error.shows_value && keys.iter().any(|(key, _)| is_secret_key(key)) {
         error.position.error("a secret needs double quotes")
@@ -68,9 +67,7 @@ impl Parser<'_> {
     /// Parses attributes and blocks up to the closing brace, or to the end of the input at the
     /// root.
     fn members(&mut self, depth: usize, end: MembersEnd) -> Result<Vec<Member>, SyntaxError> {
-        if depth > DEPTH_MAX {
-            return Err(self.cursor.error(format!("nested deeper than {DEPTH_MAX}")));
-        }
+        self.check_depth(depth)?;
         let at_root = matches!(end, MembersEnd::EndOfInput);
         let mut members = Vec::new();
         loop {
@@ -146,9 +143,7 @@ impl Parser<'_> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value, SyntaxError> {
-        if depth > DEPTH_MAX {
-            return Err(self.cursor.error(format!("nested deeper than {DEPTH_MAX}")));
-        }
+        self.check_depth(depth)?;
         self.skip_blanks()?;
         let position = self.cursor.position();
         let data = match self.cursor.peek() {
@@ -179,6 +174,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses a list, starting at its opening bracket. A comma may follow the last item.
     fn list(&mut self, depth: usize) -> Result<Data, SyntaxError> {
         self.cursor.advance();
         let mut items = Vec::new();
@@ -199,6 +195,13 @@ impl Parser<'_> {
                 self.describe_next()
             )));
         }
+    }
+
+    fn check_depth(&self, depth: usize) -> Result<(), SyntaxError> {
+        if depth > DEPTH_MAX {
+            return Err(self.cursor.error(format!("nested deeper than {DEPTH_MAX}")));
+        }
+        Ok(())
     }
 
     /// Describes the next character for an error message.
@@ -289,7 +292,7 @@ impl Parser<'_> {
         if !self.cursor.eat("<<") {
             return Err(self.cursor.error("heredoc expected second '<'"));
         }
-        let indented = self.cursor.eat("-");
+        let removes_indentation = self.cursor.eat("-");
         let anchor = self.word();
         self.cursor.eat("\r");
         if anchor.is_empty() || !self.cursor.eat("\n") {
@@ -299,16 +302,14 @@ impl Parser<'_> {
         loop {
             let line = self.cursor.take_while(|c| c != '\n');
             if line.trim() == anchor {
-                // This line ends the heredoc. Leave the newline after it unconsumed, because that
-                // newline separates this attribute from the next.
-                let removed_bytes = if indented {
+                // Leave the newline after the heredoc's closing line unconsumed, because it
+                // separates this attribute from the next.
+                let removed_bytes = if removes_indentation {
                     shared_indentation(&lines, line)
                 } else {
                     0
                 };
-                let unindent =
-                    |line: &&str| format!("{}\n", line.get(removed_bytes..).unwrap_or(""));
-                return Ok(lines.iter().map(unindent).collect());
+                return Ok(join_unindented(&lines, removed_bytes));
             }
             lines.push(line);
             if !self.cursor.eat("\n") {
@@ -326,8 +327,8 @@ impl Parser<'_> {
             .to_owned();
         let digits = text.strip_prefix('-').unwrap_or(&text).to_ascii_lowercase();
         let sign = if text.starts_with('-') { "-" } else { "" };
-        let all_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
-        let is_octal = digits.starts_with('0') && digits.len() > 1 && all_digits;
+        let has_only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
+        let is_octal = digits.starts_with('0') && digits.len() > 1 && has_only_digits;
         let number = match digits.strip_prefix("0x") {
             Some(hex) if hex.starts_with(|c: char| c.is_ascii_hexdigit()) => {
                 integer(sign, hex, HEXADECIMAL)
@@ -336,7 +337,7 @@ impl Parser<'_> {
             None if is_octal => integer(sign, &digits, OCTAL),
             None if digits.starts_with(|c: char| c.is_ascii_digit()) => {
                 text.make_ascii_lowercase();
-                decimal(&text, all_digits)
+                decimal(&text, has_only_digits)
             }
             None => None,
         };
@@ -403,6 +404,12 @@ fn nest(mut keys: Vec<(String, Position)>, mut value: Value) -> Member {
         position,
         value,
     }
+}
+
+/// Joins the lines of a heredoc, each without its first `removed_bytes` bytes.
+fn join_unindented(lines: &[&str], removed_bytes: usize) -> String {
+    let unindent = |line: &&str| format!("{}\n", line.get(removed_bytes..).unwrap_or(""));
+    lines.iter().map(unindent).collect()
 }
 
 /// Returns the smallest indentation, in bytes, among a heredoc's lines and its closing line.

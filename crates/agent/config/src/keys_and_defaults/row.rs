@@ -10,6 +10,9 @@ use tribune_api::duration;
 use tribune_api::flags::parse_bool;
 
 /// The type of a key's value. The `values` module maps these to the Rust types of struct fields.
+///
+/// If several sources set a key, their lists and their service or check definitions are
+/// concatenated, and their maps are merged by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyType {
     Bool,
@@ -27,24 +30,21 @@ pub enum KeyType {
     Secret,
     /// A string such as `10s`.
     Duration,
-    /// A list of strings. The lists from several sources are concatenated.
+    /// A list of strings.
     List,
-    /// A list of networks such as `10.0.0.0/8`. The lists from several sources are concatenated.
+    /// A list of networks such as `10.0.0.0/8`.
     Cidrs,
-    /// A map from names to strings. The maps from several sources are merged by name.
+    /// A map from names to strings.
     Map,
-    /// A map from names to durations. The maps from several sources are merged by name.
+    /// A map from names to durations.
     Durations,
     /// Any JSON object, kept as it is.
     Object,
-    /// A list of arbitrary JSON objects. The lists from several configuration files are
-    /// concatenated.
+    /// A list of arbitrary JSON objects.
     Objects,
-    /// One or more service definitions. The definitions from all configuration files are
-    /// concatenated.
+    /// One or more service definitions.
     Services,
-    /// One or more check definitions. The definitions from all configuration files are
-    /// concatenated.
+    /// One or more check definitions.
     Checks,
 }
 
@@ -162,15 +162,14 @@ impl Row {
         Row { used: true, ..self }
     }
 
-    /// Marks a configuration key as having an effect, so that setting it causes no warning. The
-    /// `keys!` macro calls this for every key whose value is stored in a field of a configuration
-    /// struct.
+    /// Marks a key as having an effect, because its value is stored in a struct field. The `keys!`
+    /// macro calls this for each row that names a field.
     pub(super) const fn field(self, _name: &str) -> Row {
         self.used()
     }
 
-    /// Marks a configuration key as having no effect, so that the agent warns if it is set. This is
-    /// for keys whose value is stored in a struct field only to be displayed.
+    /// Marks a key whose value is stored in a struct field only to be displayed, so that the agent
+    /// still warns if it is set.
     pub(super) const fn no_effect(self) -> Row {
         Row {
             used: false,
@@ -200,9 +199,8 @@ impl Row {
         }
     }
 
-    /// Marks a configuration key as a security setting that Tribune implements. Consul's other
-    /// security settings are marked with `refused` or `idle`. A test checks that the agent really
-    /// uses each key with this mark.
+    /// Marks a security setting that Tribune implements. A test checks that the agent really uses
+    /// each key with this mark.
     pub(super) const fn guards(self) -> Row {
         Row {
             guard: Guard::Obeyed,
@@ -219,9 +217,9 @@ impl Row {
         }
     }
 
-    /// Marks a security setting of Consul that Tribune accepts but ignores, because the agent is no
-    /// less secure without it. `reason` explains why. For example, `tls.https.verify_outgoing` has
-    /// nothing to protect, because the HTTPS port makes no outgoing connections.
+    /// Marks a security setting that Tribune can ignore without being less secure, for the given
+    /// `reason`. For example, `tls.https.verify_outgoing` has nothing to protect, because the HTTPS
+    /// port makes no outgoing connections.
     pub(super) const fn idle(self, reason: &'static str) -> Row {
         Row {
             guard: Guard::Idle(reason),
@@ -234,7 +232,7 @@ impl Row {
     }
 }
 
-/// Builds a slice of `Row`s from the row syntax that the `keys_and_defaults` module documents.
+/// Builds a slice of `Row`s from the row syntax that the top of this file describes.
 macro_rules! keys {
     ($(
         $($field:ident)? $key:literal $kind:ident $default:literal

@@ -1,7 +1,11 @@
 //! Parses and validates a cloud auto-join entry: an entry of `retry_join` that asks a cloud for
 //! addresses, such as `provider=aws tag_key=role`.
 //!
+//! `CloudJoin::parse` splits the entry into pairs, looks up its provider in `PROVIDERS`, and
+//! rejects an entry that cannot work. `warnings` lists the mistakes that are tolerated.
+//!
 //! Invariant: no error and no printed form contains a secret.
+//!
 //! Source: Consul 1.21 documentation, "Automatically join clusters to a cloud provider"; the
 //! requests that Consul 1.8.7 sends for an entry.
 
@@ -44,6 +48,25 @@ const AWS_CHOICES: [(&str, &[&str]); 2] = [
     ("addr_type", &["private_v4", "public_v4", "public_v6"]),
     ("service", &["ec2", "ecs"]),
 ];
+
+/// Keys of an entry that have an effect only if both of the `required` ones are set.
+struct KeyGroup {
+    required: [&'static str; 2],
+    optional: &'static [&'static str],
+}
+
+const AWS_CREDENTIALS: KeyGroup = KeyGroup {
+    required: ["access_key_id", "secret_access_key"],
+    optional: &["session_token"],
+};
+const AZURE_TAG: KeyGroup = KeyGroup {
+    required: ["tag_name", "tag_value"],
+    optional: &[],
+};
+const AZURE_SCALE_SET: KeyGroup = KeyGroup {
+    required: ["resource_group", "vm_scale_set"],
+    optional: &[],
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provider {
@@ -150,19 +173,19 @@ impl CloudJoin {
         Regex::new(&format!("^(?:{pattern})$")).map_err(|_| CloudJoinError::ZonePattern)
     }
 
-    /// Returns warnings about this `retry_join` entry. They cover mistakes that are not errors,
-    /// because Consul tolerates them too. Each string is a sentence without its subject, such as
-    /// "has no tag_value".
+    /// Returns warnings about the mistakes in this entry that Consul tolerates too. Each string is
+    /// a sentence without its subject, such as "has no tag_value".
     pub(crate) fn warnings(&self) -> Vec<String> {
         let unknown = |name| format!("has no key {name:?}, so it is ignored");
         let mut warnings: Vec<String> = self.unknown_keys().map(unknown).collect();
-        let ignored_keys = self.ignored_key_group();
-        for key in ignored_keys.iter().filter(|key| self.has(key)) {
-            let required_pair = ignored_keys.iter().take(2).copied();
-            let required_pair = required_pair.collect::<Vec<_>>().join(" and ");
-            warnings.push(format!(
-                "ignores {key}, because it does not have both {required_pair}"
-            ));
+        if let Some(group) = self.ignored_key_group() {
+            let [first, second] = group.required;
+            let keys = group.required.iter().chain(group.optional);
+            for key in keys.filter(|key| self.has(key)) {
+                warnings.push(format!(
+                    "ignores {key}, because it does not have both {first} and {second}"
+                ));
+            }
         }
         if self.provider == Provider::Aws {
             if !self.values.contains_key("tag_value") {
@@ -180,25 +203,15 @@ impl CloudJoin {
         warnings
     }
 
-    /// Returns a group of keys that have no effect in this `retry_join` entry, so that the caller
-    /// can warn about any of them that is set.
-    ///
-    /// The group has no effect because its first two keys are not both set. For example, AWS
-    /// credentials need both `access_key_id` and `secret_access_key`. If one is missing, the other
-    /// is ignored, and so is `session_token`.
-    fn ignored_key_group(&self) -> &'static [&'static str] {
+    /// Returns the group of keys that has no effect in this entry, because its two required keys
+    /// are not both set.
+    fn ignored_key_group(&self) -> Option<KeyGroup> {
         match self.provider {
-            Provider::Aws if !self.has_all(&["access_key_id", "secret_access_key"]) => {
-                &["access_key_id", "secret_access_key", "session_token"]
-            }
-            // The entry selects an Azure scale set, so a lone `tag_name` or `tag_value` is ignored.
-            // It cannot have both of these keys, because validation rejects an entry that selects
-            // by scale set and by tag.
-            Provider::Azure if self.has_all(&["resource_group", "vm_scale_set"]) => {
-                &["tag_name", "tag_value"]
-            }
-            Provider::Azure => &["resource_group", "vm_scale_set"],
-            _ => &[],
+            Provider::Aws if !self.has_all(&AWS_CREDENTIALS.required) => Some(AWS_CREDENTIALS),
+            // An Azure entry selects either by scale set or by tag. `check` rejects one with both.
+            Provider::Azure if self.has_all(&AZURE_SCALE_SET.required) => Some(AZURE_TAG),
+            Provider::Azure => Some(AZURE_SCALE_SET),
+            _ => None,
         }
     }
 
@@ -265,15 +278,11 @@ impl CloudJoin {
         }
     }
 
-    /// Checks that this `retry_join` entry has the keys that its cloud provider needs to select
-    /// instances. If not, returns a description of the required keys for an error message.
-    ///
-    /// For Azure, the entry must select either by tag or by scale set. An entry that does both also
-    /// gets the description.
+    /// Describes the keys that the provider needs to select instances, unless the entry has them.
+    /// An Azure entry that selects both by tag and by scale set gets the description too.
     fn missing_keys(&self) -> Option<&'static str> {
         let (is_complete, needed) = match self.provider {
-            // Only `tag_key` is really required. Without `tag_value`, the agent logs a warning and
-            // searches for instances on which the tag has an empty value.
+            // A missing `tag_value` only causes a warning, and finds the tags with an empty value.
             Provider::Aws => (self.has("tag_key"), "tag_key and tag_value"),
             Provider::Gce => {
                 let has_label = self.has_name_and_any_value("label_key", "label_value");
@@ -287,8 +296,8 @@ impl CloudJoin {
                 )
             }
             Provider::Azure => {
-                let has_one_selector = if self.has_all(&["resource_group", "vm_scale_set"]) {
-                    !self.has_all(&["tag_name", "tag_value"])
+                let has_one_selector = if self.has_all(&AZURE_SCALE_SET.required) {
+                    !self.has_all(&AZURE_TAG.required)
                 } else {
                     self.has_name_and_any_value("tag_name", "tag_value")
                 };
@@ -331,9 +340,8 @@ impl fmt::Display for CloudJoin {
     }
 }
 
-/// Returns the name under which an unknown key of a `key=value` pair appears in messages: the key
-/// itself if it looks like an ordinary word, and otherwise `hidden`. The key may really be a
-/// secret, because a base64 secret that stands alone and ends with `=` is parsed as a key.
+/// Returns an unknown key for use in messages, or `hidden` unless it looks like an ordinary word. A
+/// base64 secret that stands alone and ends with `=` is parsed as a key, and must not be shown.
 fn key_to_show(key: &str) -> &str {
     let is_word = key
         .bytes()
@@ -348,7 +356,7 @@ fn parse_pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> 
     while !rest.is_empty() {
         let position = pairs.len() + 1;
         let (key, after_key) = split_key(rest).ok_or(CloudJoinError::OpenQuote(position))?;
-        let is_spaced_pair = !after_key.starts_with('=');
+        let has_space_before_equals = !after_key.starts_with('=');
         if key.is_empty() {
             return Err(CloudJoinError::NotAPair(position));
         }
@@ -359,7 +367,7 @@ fn parse_pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> 
         // Skip the spaces after `=`, so that `a= b` gives `a` the value `b`. The exception is
         // `a= b=c`, where another pair follows and the value of `a` is empty. With a space before
         // `=` too, as in `a = b=c`, the next word is always the value.
-        let value_start = if is_spaced_pair || !starts_with_key(after_equals) {
+        let value_start = if has_space_before_equals || !starts_with_key(after_equals) {
             after_equals.trim_start()
         } else {
             after_equals

@@ -1,6 +1,9 @@
 //! Computes the addresses that the agent listens on and advertises, from its address and port
 //! settings. A setting may contain a template, which selects addresses of the machine's interfaces.
-//! Mistakes are collected in `Findings`, and a default stands in for each invalid value.
+//!
+//! `build` reads each setting through a `Reader`, which expands the templates, splits the result
+//! into words, and parses each word as an address. Mistakes are collected in `Findings`, and a
+//! default stands in for each invalid value.
 //!
 //! Invariant: no two listeners of the result have the same address and port.
 
@@ -21,6 +24,15 @@ use super::address_templates::{self, Expanded};
 use super::environment::{Environment, InterfaceAddress, InterfaceFlags};
 use super::error::Findings;
 use super::settings::Settings;
+
+/// The standard DNS port, for a recursor that is given without one.
+const DNS_PORT: u16 = 53;
+
+/// The default of `ports.grpc_tls` on a server.
+const SERVER_GRPC_TLS_PORT: i64 = 8503;
+
+/// The port range that disables the assignment of ports.
+const NO_PORTS: RangeInclusive<u16> = 0..=0;
 
 /// The addresses at which the agent listens, and those that it advertises. A disabled port has
 /// none.
@@ -69,13 +81,14 @@ pub struct Host<'a> {
     pub running: Option<&'a NetworkConfig>,
 }
 
+/// Reads all address and port settings. During a reload, only `recursors` takes its new value.
 pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> NetworkConfig {
     let mut reader = Reader::new(settings, host, findings);
     let bind = reader.bind().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let client_words = reader.words("client_addr");
     let client: Vec<IpAddr> = client_words
         .iter()
-        .filter_map(|word| reader.ip("client_addr", word))
+        .filter_map(|word| reader.parse_ip("client_addr", word))
         .collect();
     let advertise = advertise_address(&mut reader, host, bind);
     let advertise_wan = reader.advertised("advertise_addr_wan", "Advertise WAN", advertise);
@@ -113,8 +126,8 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
         serf_wan: reader
             .port("ports.serf_wan")
             .map(|port| SocketAddr::new(serf_wan_ip, port)),
-        sidecar_ports: reader.range("ports.sidecar_min_port", "ports.sidecar_max_port"),
-        expose_ports: reader.range("ports.expose_min_port", "ports.expose_max_port"),
+        sidecar_ports: reader.port_range("ports.sidecar_min_port", "ports.sidecar_max_port"),
+        expose_ports: reader.port_range("ports.expose_min_port", "ports.expose_max_port"),
         unix_sockets: reader.unix_sockets(),
     };
 
@@ -123,13 +136,11 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
             advertised::closed_port_warnings(&network, settings.get("server"), &reader.addresses);
         reader.findings.warnings.extend(warnings);
     }
-    // Check that no two listeners share an address and port. Skip this if an address template found
-    // nothing, because the default address that stands in for it could cause a false conflict.
-    if !reader.lacks_address {
-        refuse_shared(&network, settings.get("server"), findings);
+    // The default address that stands in for a template without result could cause a false conflict
+    // between listeners.
+    if !reader.has_empty_template {
+        refuse_shared_addresses(&network, settings.get("server"), findings);
     }
-    // Of all network settings, only `recursors` can be changed by a reload. The others keep their
-    // running values.
     match host.running {
         Some(running) => NetworkConfig {
             recursors: network.recursors,
@@ -165,7 +176,7 @@ pub fn expand_joins(settings: &mut Settings, host: Host, findings: &mut Findings
             .iter()
             .any(|text| address_templates::is_template(text))
         {
-            let found = Reader::new(settings, host, findings).list(key);
+            let found = Reader::new(settings, host, findings).address_list(key);
             settings.replace(key, found.into());
         }
     }
@@ -178,9 +189,8 @@ struct Reader<'a> {
     findings: &'a mut Findings,
     /// Whether the agent is starting, as opposed to reloading or validating its configuration.
     is_start: bool,
-    /// True if an address template found no address during a reload or in the `validate` command.
-    /// That is only a warning there, whereas it is an error when the agent starts.
-    lacks_address: bool,
+    /// True if a template has found no address, and that was only a warning.
+    has_empty_template: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -192,22 +202,19 @@ impl<'a> Reader<'a> {
             addresses,
             findings,
             is_start,
-            lacks_address: false,
+            has_empty_template: false,
         }
     }
 
-    /// Reports that a template in an address setting, such as `{{ GetPrivateIP }}`, matches no
-    /// address of this machine.
-    ///
-    /// This is an error if the agent is starting, because it needs the address at once. On a reload
-    /// it is a warning, because the address may exist by the next start. It is also a warning in
-    /// `tribune validate`, which may be checking a configuration for another machine.
-    fn report_missing(&mut self, reason: String) {
+    /// Reports that a template matches no address of this machine. This is an error only if the
+    /// agent is starting. After a reload the address may exist by the next start, and `tribune
+    /// validate` may be checking a configuration for another machine.
+    fn report_empty_template(&mut self, reason: String) {
         if self.is_start {
             self.findings.rule(reason);
             return;
         }
-        self.lacks_address = true;
+        self.has_empty_template = true;
         self.findings.warn(reason);
     }
 
@@ -223,7 +230,7 @@ impl<'a> Reader<'a> {
     fn expand(&mut self, key: &str, text: &str) -> Vec<String> {
         let words = self.try_expand(key, text);
         if words.as_ref().is_some_and(Vec::is_empty) && address_templates::is_template(text) {
-            self.report_missing(self.no_address_message(key, text));
+            self.report_empty_template(self.no_address_message(key, text));
         }
         words.unwrap_or_default()
     }
@@ -259,7 +266,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a list of addresses. Each template in the list may expand to any number of addresses.
-    fn list(&mut self, key: &str) -> Vec<String> {
+    fn address_list(&mut self, key: &str) -> Vec<String> {
         let texts: Vec<String> = self.settings.get(key);
         let mut words = Vec::new();
         let mut empty_templates = Vec::new();
@@ -269,13 +276,7 @@ impl<'a> Reader<'a> {
                 continue;
             }
             if text.contains("provider=") {
-                // A cloud auto-join entry may contain secrets, which the usual errors would quote.
-                match address_templates::expand(text, &self.addresses) {
-                    Ok(expanded) => words.push(expanded.text),
-                    Err(_) => self
-                        .findings
-                        .value(format!("{key}: a provider's entry has an invalid template")),
-                }
+                words.extend(self.expand_cloud_entry(key, text));
                 continue;
             }
             let Some(found) = self.try_expand(key, text) else {
@@ -291,12 +292,23 @@ impl<'a> Reader<'a> {
         // yields no address. Otherwise it is just a warning.
         if words.is_empty() {
             for reason in empty_templates {
-                self.report_missing(reason);
+                self.report_empty_template(reason);
             }
         } else {
             self.findings.warnings.extend(empty_templates);
         }
         words
+    }
+
+    /// Expands the templates in a cloud auto-join entry. The entry may contain secrets, so the
+    /// error for an invalid template does not quote it.
+    fn expand_cloud_entry(&mut self, key: &str, text: &str) -> Option<String> {
+        let Ok(expanded) = address_templates::expand(text, &self.addresses) else {
+            self.findings
+                .value(format!("{key}: a provider's entry has an invalid template"));
+            return None;
+        };
+        Some(expanded.text)
     }
 
     /// Reads `bind_addr`. An empty value is an error, because falling back to the default would
@@ -312,7 +324,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses `word`, a part of the setting `key`, as an IP address with or without brackets.
-    fn ip(&mut self, key: &str, word: &str) -> Option<IpAddr> {
+    fn parse_ip(&mut self, key: &str, word: &str) -> Option<IpAddr> {
         let bare = word
             .strip_prefix('[')
             .and_then(|rest| rest.strip_suffix(']'))
@@ -331,7 +343,7 @@ impl<'a> Reader<'a> {
         let words = self.words(key);
         match words.as_slice() {
             [] => None,
-            [word] => self.ip(key, word),
+            [word] => self.parse_ip(key, word),
             several => {
                 let several = several.join(" ");
                 self.findings
@@ -374,7 +386,7 @@ impl<'a> Reader<'a> {
             if let Some(path) = word.strip_prefix("unix://") {
                 // A unix socket is opened even if the protocol's port is disabled.
                 listeners.push(ListenAddress::Unix(PathBuf::from(path)));
-            } else if let (Some(ip), Some(port)) = (self.ip(&key, word), port) {
+            } else if let (Some(ip), Some(port)) = (self.parse_ip(&key, word), port) {
                 listeners.push(ListenAddress::Tcp(SocketAddr::new(ip, port)));
             }
         }
@@ -397,10 +409,10 @@ impl<'a> Reader<'a> {
     /// Reads the upstream DNS servers. An address without a port gets port 53.
     fn recursors(&mut self, listeners: &[SocketAddr]) -> Vec<SocketAddr> {
         let mut recursors: Vec<SocketAddr> = Vec::new();
-        for word in self.list("recursors") {
+        for word in self.address_list("recursors") {
             if let Ok(address) = word.parse() {
                 recursors.push(address);
-            } else if let Some(ip) = self.ip("recursors", &word) {
+            } else if let Some(ip) = self.parse_ip("recursors", &word) {
                 recursors.push(SocketAddr::new(ip, DNS_PORT));
             }
         }
@@ -462,7 +474,7 @@ impl<'a> Reader<'a> {
         self.port("ports.server").unwrap_or_default()
     }
 
-    fn range(&mut self, min_key: &str, max_key: &str) -> RangeInclusive<u16> {
+    fn port_range(&mut self, min_key: &str, max_key: &str) -> RangeInclusive<u16> {
         let (Some(min), Some(max)) = (self.port(min_key), self.port(max_key)) else {
             return NO_PORTS;
         };
@@ -550,18 +562,9 @@ fn is_private(address: IpAddr) -> bool {
     }
 }
 
-/// The standard DNS port, for a recursor that is given without one.
-const DNS_PORT: u16 = 53;
-
-/// The default of `ports.grpc_tls` on a server.
-const SERVER_GRPC_TLS_PORT: i64 = 8503;
-
-/// The port range that disables the assignment of ports.
-const NO_PORTS: RangeInclusive<u16> = 0..=0;
-
 /// Refuses two listeners with one address. Otherwise one of them, at random, would fail at the
 /// start.
-fn refuse_shared(network: &NetworkConfig, is_server: bool, findings: &mut Findings) {
+fn refuse_shared_addresses(network: &NetworkConfig, is_server: bool, findings: &mut Findings) {
     let mut claims: Vec<(&str, ListenAddress)> = Vec::new();
     let tcp = |address: &SocketAddr| ListenAddress::Tcp(*address);
     claims.extend(network.dns.iter().map(|address| ("DNS", tcp(address))));

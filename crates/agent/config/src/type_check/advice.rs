@@ -8,6 +8,25 @@ use tribune_api::suggestions::edit_distance;
 use crate::keys_and_defaults;
 use crate::keys_and_defaults::Row;
 
+/// The highest score for how much two key names differ, given to names that have nothing in common.
+/// Equal names score 0.
+const DIFFERENCE_SCALE: usize = 10_000;
+
+/// A known key is suggested for a misspelled one only if their names differ by at most this score,
+/// which is 30% of `DIFFERENCE_SCALE`. A less similar key would mislead more often than help.
+const DIFFERENCE_MAX: usize = 3_000;
+
+/// The difference between a word and its abbreviation, such as `address` and `addr`: 20%.
+const ABBREVIATION_DIFFERENCE: usize = DIFFERENCE_SCALE / 5;
+
+/// Added to the difference of two keys in different blocks when only their last parts are compared.
+/// So `ports.http` and `addresses.http` score as 10% different, and not as identical.
+const OTHER_BLOCK_PENALTY: usize = DIFFERENCE_SCALE / 10;
+
+/// The shortest word that counts as an abbreviation of another. A shorter word, such as `ca`, would
+/// match too many others.
+const ABBREVIATION_BYTES_MIN: usize = 3;
+
 /// The advice for an unknown key, as the end of a sentence. The key is in lower case.
 pub fn unknown_key(unknown: &str) -> String {
     if let Some((_, instead)) = REMOVED_KEYS.iter().find(|(key, _)| *key == unknown) {
@@ -75,18 +94,7 @@ fn block(key: &str) -> &str {
 fn difference(unknown: &str, key: &str) -> usize {
     let unknown_words = words(unknown);
     let key_words = words(key);
-
-    // Compare the words of the unknown name with those of the known `key`. An extra word in the
-    // unknown name adds twice as much to the difference as a missing word.
-    let extra = unmatched_difference(&unknown_words, &key_words);
-    let missing = unmatched_difference(&key_words, &unknown_words);
-    // `extra` sums up how much each word of the misspelled name differs from the closest word of
-    // `key`. `missing` is the same sum in the other direction. Turn the two sums into an average
-    // per word, so that long names do not score worse than short ones. The score counts `extra`
-    // twice, so the divisor must count the words of the misspelled name twice too.
-    let weight = (2 * unknown_words.len() + key_words.len()).max(1);
-    let by_words = (2 * extra + missing) / weight;
-
+    let by_words = average_word_difference(&unknown_words, &key_words);
     let by_letters = letter_difference(&unknown_words.concat(), &key_words.concat());
 
     let other_block_penalty = if block(unknown) == block(key) {
@@ -97,6 +105,17 @@ fn difference(unknown: &str, key: &str) -> usize {
     let by_last_part = letter_difference(last_part(unknown), last_part(key)) + other_block_penalty;
 
     by_words.min(by_letters).min(by_last_part)
+}
+
+/// How much two names differ per word, in any order of the words. This is an average, so that long
+/// names do not score worse than short ones. An extra word in the unknown name weighs twice as much
+/// as a missing word.
+fn average_word_difference(unknown_words: &[&str], key_words: &[&str]) -> usize {
+    const EXTRA_WEIGHT: usize = 2;
+    let extra = unmatched_difference(unknown_words, key_words);
+    let missing = unmatched_difference(key_words, unknown_words);
+    let total_weight = (EXTRA_WEIGHT * unknown_words.len() + key_words.len()).max(1);
+    (EXTRA_WEIGHT * extra + missing) / total_weight
 }
 
 /// Sums up how much each of `words` differs from its closest match among `others`.
@@ -124,7 +143,7 @@ fn words(name: &str) -> Vec<&str> {
 
 /// How much two words differ. An abbreviation, such as `addr` for `address`, counts as similar.
 fn word_difference(one: &str, other: &str) -> usize {
-    let is_short = one.len().min(other.len()) < SHORT_WORD_BYTES_MIN;
+    let is_short = one.len().min(other.len()) < ABBREVIATION_BYTES_MIN;
     let is_prefix = one.starts_with(other) || other.starts_with(one);
     let by_letters = letter_difference(one, other);
     if by_letters == 0 {
@@ -144,28 +163,6 @@ fn letter_difference(one: &str, other: &str) -> usize {
     let longest = one.chars().count().max(other.chars().count()).max(1);
     DIFFERENCE_SCALE * edit_distance(one, other) / longest
 }
-
-/// The highest score for how much two key names differ, given to names that have nothing in common.
-/// Equal names score 0.
-const DIFFERENCE_SCALE: usize = 10_000;
-
-/// A known key is suggested for a misspelled one only if their names differ by at most this score,
-/// which is 30% of `DIFFERENCE_SCALE`. A less similar key would mislead more often than help.
-const DIFFERENCE_MAX: usize = 3_000;
-
-/// When looking for the key that a user meant, a word and its abbreviation (`address` and `addr`)
-/// count as 20% different.
-const ABBREVIATION_DIFFERENCE: usize = DIFFERENCE_SCALE / 5;
-
-/// Used when suggesting a known key for a misspelled one. If two keys are compared only by the part
-/// after the last dot, but are in different blocks, this penalty is added to their difference
-/// score. So `ports.http` and `addresses.http` score as 10% different, and not as identical.
-const OTHER_BLOCK_PENALTY: usize = DIFFERENCE_SCALE / 10;
-
-/// When key names are compared, a word must have at least this many bytes to count as an
-/// abbreviation, as `addr` does for `address`. A shorter word, such as `ca`, would match too many
-/// others.
-const SHORT_WORD_BYTES_MIN: usize = 3;
 
 /// Wrong key names that people commonly write, each paired with the real key. They are listed
 /// because the two names are spelled too differently for the search for typos to connect them.

@@ -24,6 +24,14 @@ use crate::keys_and_defaults::{KeyType, Row};
 /// The path of the top level of a file.
 const ROOT_PATH: &str = "";
 
+/// The number of mistakes of each kind that are reported per file. Without a limit, a file that is
+/// meant for another program would cause an error for every key.
+const COMPLAINTS_MAX: usize = 100;
+
+/// An unknown key above this length is shortened and gets no suggestion. Every known key is
+/// shorter, even with its full path.
+const KEY_CHARS_MAX: usize = 100;
+
 /// Adds the settings of one file to `settings`, and its mistakes to `findings`.
 pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Findings) {
     let complaints = ErrorCollector {
@@ -69,6 +77,7 @@ fn report(complaints: ErrorCollector, findings: &mut Findings) {
     }
 }
 
+/// Walks the blocks of one file, and stores the values of its known keys in `settings`.
 struct Reader<'a> {
     settings: &'a mut Settings,
     complaints: ErrorCollector,
@@ -117,7 +126,7 @@ impl Reader<'_> {
         }
 
         let complaints_before = self.complaints.count();
-        let mut converted = self.setting(row.kind, path, value);
+        let mut converted = self.convert(row.kind, path, value);
         if self.complaints.count() != complaints_before {
             // Store an invalid value as null, so that later validation does not report the same
             // mistake again.
@@ -135,12 +144,9 @@ impl Reader<'_> {
             .set_from(row.key, converted.unwrap_or_default(), origin);
     }
 
-    /// Stores a map-valued setting in `Settings`, one entry at a time.
-    ///
-    /// A configuration file can contain the same name twice in one map, such as the same prefix in
-    /// `kv_replication`. Converting the whole map to JSON would silently keep only the last value.
-    /// Storing the entries separately lets `Settings` record the duplicate, so that it can be
-    /// reported to the operator.
+    /// Stores a map setting one entry at a time, so that `Settings` can record a repeated name,
+    /// such as a prefix in `kv_replication`. Converting the whole map to JSON would silently keep
+    /// only the last value.
     fn set_map_entries(&mut self, row: &'static Row, path: &str, map: &Value) {
         let members = self
             .complaints
@@ -154,7 +160,7 @@ impl Reader<'_> {
     }
 
     /// Converts a value to the JSON form of its key's type. Returns `None` if it has another type.
-    fn setting(&mut self, kind: KeyType, path: &str, value: &Value) -> Option<Json> {
+    fn convert(&mut self, kind: KeyType, path: &str, value: &Value) -> Option<Json> {
         let complaints = &mut self.complaints;
         Some(match kind {
             KeyType::Bool => complaints.scalar(GoType::Bool, path, value)?,
@@ -197,12 +203,9 @@ impl Reader<'_> {
     }
 }
 
-/// Converts one block of a setting that may have several, such as one `load_balancer` block, to
-/// JSON.
-///
-/// If a key is repeated inside the block, its last value normally wins. But configuration entries
-/// and load balancers with a routing table write lists as repeated inner blocks. For them, all
-/// values of a repeated key are collected into a list.
+/// Converts one block of a setting to JSON. The last value of a repeated key normally wins.
+/// Configuration entries and load balancers with a routing table write lists as repeated inner
+/// blocks, so for them the values are collected into a list.
 fn object_to_json(path: &str, object: &Value) -> Json {
     if path.starts_with("config_entries") {
         object.to_json_with_blocks()
@@ -378,14 +381,6 @@ pub enum GoType {
     Float,
     Text,
 }
-
-/// The number of mistakes of each kind that are reported per file. Without a limit, a file that is
-/// meant for another program would cause an error for every key.
-const COMPLAINTS_MAX: usize = 100;
-
-/// An unknown key above this length is shortened and gets no suggestion. Every known key is
-/// shorter, even with its full path.
-const KEY_CHARS_MAX: usize = 100;
 
 fn not_a_map(path: &str, got: &Data) -> String {
     format!("'{path}' expected a map, got '{}'", got.type_name())
