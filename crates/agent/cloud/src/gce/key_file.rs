@@ -294,7 +294,8 @@ mod tests {
             .map(|part| serde_json::from_slice(&bytes(part)).unwrap());
         let header = json!({ "alg": "RS256", "typ": "JWT", "kid": "k1" });
         let claims = json!({
-            "iss": "join@shop.test", "scope": READ_ONLY_SCOPE, "aud": call.url, "iat": 1000, "exp": 1600,
+            "iss": "join@shop.test", "scope": READ_ONLY_SCOPE, "aud": call.url,
+            "iat": 1000, "exp": 1600,
         });
         assert_eq!(parts.collect::<Vec<Value>>(), [header, claims]);
     }
