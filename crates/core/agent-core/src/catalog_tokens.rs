@@ -24,6 +24,20 @@ use crate::check::plan::Run;
 use crate::state::State;
 use crate::timers::timer_queue::Timer;
 
+/// How soon a full sync with the catalog starts after ACLs first deny a write. Each further denial
+/// doubles the wait, up to the usual interval between full syncs.
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+/// When ACLs deny a catalog write, the agent schedules a full sync to retry it. The wait before
+/// that sync doubles with each retry, at most this many times.
+const DOUBLINGS_MAX: u32 = 16;
+/// The pause before catalog writes that ACLs have denied are retried, not counting jitter. The
+/// agent has to poll, because nothing notifies it when an ACL policy is fixed.
+const REPEAT_PAUSE: Duration = Duration::from_secs(4);
+const REPEAT_JITTER: Duration = Duration::from_secs(1);
+/// One round of retries covers at most this many denied services and checks, to limit the load on
+/// the servers. The others get their turn in later rounds.
+const REPEATED_ITEMS_MAX: usize = 16;
+
 /// The tokens for writes to the catalog.
 #[derive(Debug, Default)]
 pub(crate) struct SyncTokens {
@@ -40,12 +54,11 @@ pub(crate) struct SyncTokens {
     /// The services, checks or node whose catalog writes the servers deny for lack of ACL
     /// permissions. The catalog keeps its previous version of them.
     pub denied: SortedSet<Item>,
-    /// The services, checks or node whose catalog write ACLs have denied, and that are queued again
-    /// only as a periodic retry. If such a retry is denied too, the agent does not log the denial
-    /// again.
+    /// The denied items that are queued again only as a periodic retry. If such a retry is denied
+    /// too, the agent does not log the denial again.
     pub repeated: SortedSet<Item>,
-    /// Catalog writes that ACLs have denied are retried in batches. This is the last service, check
-    /// or node of the previous batch, and the next batch starts after it.
+    /// The last item in the previous batch of retried catalog writes. The next batch starts after
+    /// it.
     pub last_repeated: Option<Item>,
     /// How many full syncs with the catalog were scheduled early because ACLs denied a write. Each
     /// one doubles the wait before the next.
@@ -70,9 +83,8 @@ pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
         Item::Check(id) => state.checks.get(id).map(|check| check_token(state, check)),
     };
     let token = registered_with.unwrap_or_else(|| {
-        // `item` is the node itself, or a service or check that has been removed from the agent.
-        // Use `acl.tokens.agent` if it is set. Otherwise, a removed service or check uses the token
-        // that `of_removed` has saved for its deregistration from the catalog.
+        // The item is the node, or has been removed from the agent. Prefer `acl.tokens.agent` to
+        // the token that was saved for the item's deregistration.
         let of_removed = state.tokens.of_removed.get(item);
         tokens.agent.or(of_removed.unwrap_or(&Caller::Anonymous))
     });
@@ -178,45 +190,24 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
         _ => &Caller::Anonymous,
     };
     let caller = remover.or(&caller_of(state, &item));
-    // Save `caller` in `of_removed`, as the ACL token with which to deregister `item` from the
-    // catalog later. There is no need to save the agent's default token, because `caller_of` uses
-    // that token when none is saved.
+    // The agent's default token need not be saved, because `caller_of` falls back on it.
     if caller != of_agent.default {
         state.tokens.of_removed.entry(item).or_insert(caller);
     }
 }
 
-/// How soon a full sync with the catalog starts after ACLs first deny a write. Each further denial
-/// doubles the wait, up to the usual interval between full syncs.
-const RETRY_FIRST: Duration = Duration::from_secs(1);
-/// When ACLs deny a catalog write, the agent schedules a full sync to retry it. The wait before
-/// that sync doubles with each retry, at most this many times.
-const DOUBLINGS_MAX: u32 = 16;
-/// The pause before catalog writes that ACLs have denied are retried, not counting jitter. The
-/// agent has to poll, because nothing notifies it when an ACL policy is fixed.
-const REPEAT_PAUSE: Duration = Duration::from_secs(4);
-const REPEAT_JITTER: Duration = Duration::from_secs(1);
-/// The agent periodically retries the catalog writes that ACLs have denied. One round retries at
-/// most this many services and checks, to limit the load on the servers. Any others get their turn
-/// in later rounds.
-const REPEATED_ITEMS_MAX: usize = 16;
-
 /// Records that ACLs denied a catalog write that contained only `item` (the node, a service or a
 /// check), and schedules a retry.
 pub(crate) fn note_denied(state: &mut State, item: &Item) {
-    // Add `item` to the denied writes, which the agent retries every few seconds.
-    //
-    // Skip that if the write had no token, and was not for a registered service or check. An agent
-    // may deliberately run without a token and let the servers maintain its node in the catalog, so
-    // such a denial is expected.
+    // A denied write is not repeated if it had no token and was not for a registered service or
+    // check. An agent may deliberately run without a token, and let the servers maintain its node
+    // in the catalog.
     let has_token = !state.tokens.of_write.is_anonymous();
     if has_token || is_registered(state, item) {
         state.tokens.denied.insert(item.clone());
         schedule_repeat(state);
     }
-    // ACLs have denied the catalog write of `item`. Bring forward the next full sync, which
-    // compares all of the agent's services and checks with the catalog, and so retries the write.
-    // The wait doubles with each retry.
+    // A full sync retries the denied write too, so bring the next one forward.
     let doublings = state.tokens.retries.min(DOUBLINGS_MAX);
     let wait = RETRY_FIRST * 2_u32.saturating_pow(doublings);
     let is_brought_forward = full_sync_within(state, wait);

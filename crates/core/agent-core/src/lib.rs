@@ -88,9 +88,8 @@ struct Waiting {
     /// The position that the request's changes have in the queue of catalog writes. The agent
     /// answers the request only after all writes up to this position have succeeded or failed.
     catalog_position: Option<anti_entropy::QueuePosition>,
-    /// The agent counts the changes that it has saved to its file of registrations since it
-    /// started. It answers the API request only once that count has reached this value, because the
-    /// request's own changes are then on disk.
+    /// The count of saved changes at which the request's own changes are on disk. It is 0 if the
+    /// reply need not wait for the disk.
     journal_lines: u64,
 }
 
@@ -146,10 +145,8 @@ impl AgentCore {
     /// removed from disk. With a fresh timestamp, the next start would take those results for
     /// recent and restore them.
     pub fn may_write_heartbeat(&self) -> bool {
-        // The heartbeat is a timestamp on disk that tells the next start whether the saved check
-        // results are recent. After a long stop or a reboot they are not, so they must be gone from
-        // disk before a fresh timestamp is written. The agent's first save replaces the whole file
-        // and leaves those results out, so one successful save is enough.
+        // The agent's first save replaces the whole file and leaves the outdated check results out,
+        // so one successful save is enough.
         let is_rewritten = self.state.journal.saved > 0;
         self.downtime == Downtime::Brief || is_rewritten
     }
@@ -249,9 +246,8 @@ impl AgentCore {
 
     /// Handles an input that arrived at `now` and returns the effects. `now` never goes back.
     pub fn step(&mut self, now: Duration, input: Input) -> Vec<Effect> {
-        // If the machine was suspended, deadlines such as TTLs are extended by the length of the
-        // pause. The caller may report a pause, and an overdue timer may reveal the same one. So
-        // use the longer of the two durations, not their sum.
+        // The caller may report a suspension of the machine, and an overdue timer may reveal the
+        // same one. So extend deadlines by the longer of the two durations, not their sum.
         let reported_pause = if let Input::Suspended(span) = &input {
             *span
         } else {
@@ -267,31 +263,14 @@ impl AgentCore {
             Input::Tick | Input::Suspended(_) => {}
             Input::Request(id, request) => {
                 self.on_request(id, *request);
-                // `authorize` has stored the client's permissions in `of_request`. They include the
-                // client's ACL token, which the agent may use to deregister things from the
-                // catalog. Reset the field, so that later deregistrations do not use that token.
+                // Forget the client's ACL token, so that later deregistrations do not use it.
                 // `Permissions::All` serves as the empty value, because it contains no token.
                 self.state.tokens.of_request = Permissions::All;
             }
             Input::Probed(result) => run::on_result(&mut self.state, *result),
             Input::Followed(followed) => remote_alias::on_followed(&mut self.state, *followed),
             Input::Proposed(result) => self.on_proposed(result),
-            Input::Catalog(snapshot) => {
-                anti_entropy::on_catalog(&mut self.state, &snapshot);
-                // The call above pauses our catalog writes if another agent has our node name.
-                // Replies to API requests normally wait for their catalog write, so release them
-                // during a pause.
-                //
-                // If we have just replaced a Consul agent, our checks take over their last statuses
-                // from `snapshot`. Skip that during a pause, because `snapshot` may then show the
-                // other agent's checks.
-                let are_writes_paused = self.state.sync.is_held;
-                if are_writes_paused {
-                    self.stop_waiting_for_catalog();
-                } else {
-                    inherit::on_catalog(&mut self.state, &snapshot);
-                }
-            }
+            Input::Catalog(snapshot) => self.on_catalog(&snapshot),
             Input::CatalogUnavailable => {
                 anti_entropy::on_catalog_unavailable(&mut self.state);
                 self.stop_waiting_for_catalog();
@@ -336,45 +315,7 @@ impl AgentCore {
             catalog_tokens::retry_denied_soon(state);
         }
 
-        let result = match request {
-            Request::RegisterService {
-                definition,
-                replace_existing_checks,
-            } => register::service(state, *definition, replace_existing_checks),
-            Request::Declare(declared) => declare::declare(state, declared),
-            Request::DeregisterService(id) => register::remove_service(state, &id),
-            Request::RegisterCheck(check) => register::check(state, *check),
-            Request::DeregisterCheck(id) => register::remove_check(state, &id),
-            Request::UpdateTtl(update) => ttl::on_update(state, update),
-            Request::Maintain {
-                service,
-                enable,
-                reason,
-                token,
-            } => maintenance::maintain(state, service, enable, reason, token),
-            Request::ProbeNow(service) => {
-                check::run::hurry(state, &service);
-                Ok(())
-            }
-            Request::Proxies(facts) => {
-                check::run::renew_notes(state, &facts.notes);
-                state.proxies = facts;
-                Ok(())
-            }
-            Request::ProxyPort(proxy, port) => {
-                state.proxies.ports.insert(proxy, port);
-                Ok(())
-            }
-            Request::SyncNow => {
-                anti_entropy::compare_soon(state);
-                Ok(())
-            }
-            Request::Reload(reloaded) => {
-                state.settings.discard_check_output = reloaded.discard_check_output;
-                anti_entropy::set_node_meta(state, reloaded.node_meta);
-                Ok(())
-            }
-        };
+        let result = carry_out(state, request);
         if result.is_err() {
             state.effects.push(Effect::Reply(id, result));
             return;
@@ -404,9 +345,8 @@ impl AgentCore {
             Timer::Ttl(check) => ttl::on_expired(state, &check),
             Timer::Remove(check) => run::on_removal_due(state, &check),
             Timer::Output(check) => state.check_changed(&check),
-            // While a check is flapping, its reported status cannot improve. This timer fires when
-            // the check may have been stable for long enough to lift that restriction. BGP flap
-            // damping calls this "reuse".
+            // A flapping check may now have been stable for long enough that its status can improve
+            // again. BGP flap damping calls this "reuse".
             Timer::Reuse(check) => run::on_reuse(state, &check),
             Timer::Follow(check) => remote_alias::on_due(state, &check),
             Timer::SuspendCheck => {}
@@ -419,6 +359,20 @@ impl AgentCore {
         }
     }
 
+    /// Handles the node's rows that were read from the catalog.
+    fn on_catalog(&mut self, snapshot: &CatalogSnapshot) {
+        anti_entropy::on_catalog(&mut self.state, snapshot);
+        // Catalog writes pause if another agent has our node name. Replies must not wait for them
+        // then. Nor may our checks inherit statuses from `snapshot`, as they do after replacing a
+        // Consul agent, because it may show the other agent's checks.
+        let are_writes_paused = self.state.sync.is_held;
+        if are_writes_paused {
+            self.stop_waiting_for_catalog();
+        } else {
+            inherit::on_catalog(&mut self.state, snapshot);
+        }
+    }
+
     fn on_proposed(&mut self, result: WriteResult) {
         anti_entropy::on_proposed(&mut self.state, result);
         if result == WriteResult::Failed {
@@ -426,8 +380,7 @@ impl AgentCore {
         }
     }
 
-    /// The reply to an API request normally waits until the request's change has been written to
-    /// the catalog. This function ends that wait for all pending requests. Call it when the catalog
+    /// Stops all pending replies from waiting for their catalog writes. Call this when the catalog
     /// cannot be written, so that clients do not have to wait for the agent's retries.
     fn stop_waiting_for_catalog(&mut self) {
         for waiting in self.waiting.values_mut() {
@@ -469,5 +422,48 @@ impl AgentCore {
             !is_done
         });
         effects
+    }
+}
+
+/// Applies a request to the agent's state, without replying to it.
+fn carry_out(state: &mut State, request: Request) -> Result<(), RequestError> {
+    match request {
+        Request::RegisterService {
+            definition,
+            replace_existing_checks,
+        } => register::service(state, *definition, replace_existing_checks),
+        Request::Declare(declared) => declare::declare(state, declared),
+        Request::DeregisterService(id) => register::remove_service(state, &id),
+        Request::RegisterCheck(check) => register::check(state, *check),
+        Request::DeregisterCheck(id) => register::remove_check(state, &id),
+        Request::UpdateTtl(update) => ttl::on_update(state, update),
+        Request::Maintain {
+            service,
+            enable,
+            reason,
+            token,
+        } => maintenance::maintain(state, service, enable, reason, token),
+        Request::ProbeNow(service) => {
+            check::run::hurry(state, &service);
+            Ok(())
+        }
+        Request::Proxies(facts) => {
+            check::run::renew_notes(state, &facts.notes);
+            state.proxies = facts;
+            Ok(())
+        }
+        Request::ProxyPort(proxy, port) => {
+            state.proxies.ports.insert(proxy, port);
+            Ok(())
+        }
+        Request::SyncNow => {
+            anti_entropy::compare_soon(state);
+            Ok(())
+        }
+        Request::Reload(reloaded) => {
+            state.settings.discard_check_output = reloaded.discard_check_output;
+            anti_entropy::set_node_meta(state, reloaded.node_meta);
+            Ok(())
+        }
     }
 }

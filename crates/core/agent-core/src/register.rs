@@ -177,7 +177,7 @@ fn ready_check_in_service(
         Err(error @ RequestError::Invalid(_)) => return Err(with_check_id(error)),
         other => other,
     };
-    if refuse_status(&check, origin).is_err() {
+    if validate_status(&check, origin).is_err() {
         return Err(RequestError::Invalid(
             messages::BAD_STATUS_IN_SERVICE.to_owned(),
         ));
@@ -237,7 +237,7 @@ pub(crate) fn plan_in(
 /// Returns an error if the check's initial status is not a known one. Configuration files are
 /// exempt, because some software packages ship files with the status `failing`. A check with an
 /// unknown status counts as critical until it has run once.
-fn refuse_status(check: &CheckDefinition, origin: Origin) -> Result<(), RequestError> {
+fn validate_status(check: &CheckDefinition, origin: Origin) -> Result<(), RequestError> {
     match CheckStatus::from(check.status.as_str()) {
         CheckStatus::Other(text) if !text.is_empty() && origin != Origin::File => {
             Err(RequestError::Invalid(messages::BAD_CHECK_STATUS.to_owned()))
@@ -253,11 +253,8 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     if let Some(old) = old {
         service.inherit_tags(old);
     }
-    // Save the service to disk, unless it is already saved there.
-    //
-    // Services from configuration files are saved too. With `enable_tag_override`, the agent adopts
-    // tags that others have set in the catalog. Those tags are not in the configuration file, so a
-    // restart would otherwise lose them.
+    // Services from configuration files are saved to disk too. With `enable_tag_override`, they may
+    // have adopted tags from the catalog, which a restart would otherwise lose.
     let is_already_saved = match origin {
         Origin::Request => false,
         Origin::File => old.is_some_and(|old| old.persisted == service.persisted),
@@ -322,22 +319,19 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     let restored = state.journal.restored.remove(&id);
     let old = state.checks.get(&id);
     let is_new = old.is_none();
-    // A check is "declared" if it comes from a configuration file.
-    let was_declared = old.is_some_and(|old| old.is_declared);
-    let is_declared_again = was_declared && origin == Origin::File;
-    // Warn if this check replaces a check that has the same id but belongs to another service. Do
-    // not warn if both come from configuration files, because the operator has then just moved the
-    // check to another service.
+    let was_from_file = old.is_some_and(|old| old.is_declared);
+    let is_from_file_again = was_from_file && origin == Origin::File;
+    // Warn if this check replaces another service's check with the same id. If both come from
+    // configuration files, the operator has just moved the check, which needs no warning.
     if let Some(old) = old
         && old.persisted.service != service_id
-        && !is_declared_again
+        && !is_from_file_again
     {
         note_replaced(&mut state.effects, &id, &old.persisted.service, &service_id);
     }
 
-    // Save the check's definition to disk only if the check was registered through the API. Any
-    // other check came from a configuration file or from disk, and the agent will find it there
-    // again after a restart.
+    // Only a check from the API is saved to disk. After a restart, the agent finds any other check
+    // where it came from.
     match origin {
         Origin::Request => {
             let line = RegistrationLine::Check(&id, &ready.persisted);
@@ -345,17 +339,14 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         }
         // A check from a configuration file replaces one that was registered through the API.
         // Remove the old check's definition from disk.
-        Origin::File if !is_new && !was_declared => {
+        Origin::File if !is_new && !was_from_file => {
             state.journal.put(&Line::CheckGone(id.clone()));
         }
         Origin::File | Origin::Disk => {}
     }
 
-    // Find out whether the same check is already registered, in which case it can keep running.
-    //
-    // An "eager" check is the exception. It has no address of its own, and probes its service's
-    // port rapidly at first, to notice quickly when the service is up. A new registration may mean
-    // that the service has restarted, so such a check starts over.
+    // An eager check, which probes its service's port rapidly at first, starts over even if its
+    // definition is the same. A new registration may mean that the service has restarted.
     let is_unchanged = old.is_some_and(|old| {
         old.plan == ready.plan && old.persisted.service == service_id && !old.is_eager()
     });
@@ -384,7 +375,7 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         return;
     };
     check.is_declared = origin == Origin::File;
-    if is_unchanged && is_declared_again {
+    if is_unchanged && is_from_file_again {
         // A configuration reload has declared this check again unchanged, so its status stays as it
         // is. Avoid `check_changed` here, because it would announce a change and cancel the timer
         // that delays writing the check's output to the catalog.
@@ -551,7 +542,7 @@ pub(crate) fn ready_check(
     if definition.check_id.is_empty() {
         definition.check_id.clone_from(&definition.name);
     }
-    refuse_status(&definition, origin)?;
+    validate_status(&definition, origin)?;
     let target = registered.and_then(|service| service.target(&state.settings));
     let scope = CheckScope {
         target: target.as_deref(),

@@ -122,9 +122,8 @@ impl<'a> ServerContext<'a> {
         if self.lacks_tokens() {
             return true;
         }
-        // Token replication is on, but tokens may still be missing from a time when it was off.
-        // That does not apply to a former primary: it had all global tokens while it was the
-        // primary, and has kept replicating all of them since.
+        // Tokens may be missing from a time when token replication was off. A former primary misses
+        // none: it had all global tokens, and has kept replicating all of them since.
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
@@ -133,12 +132,9 @@ impl<'a> ServerContext<'a> {
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
-        // Detect that the operator has set `primary_datacenter` to this datacenter, and that the
-        // servers have ignored the new value because it seemed to predate the latest promotion.
-        //
-        // It is normal for a promotion to override an older setting. So warn only if no promotion
-        // has happened since the servers loaded the value. `configured_in` is the number of
-        // promotions at that time, and `term` is the current number.
+        // It is normal for a promotion to override an older `primary_datacenter` setting. So warn
+        // only if no promotion has happened since the servers loaded the value. `configured_in` is
+        // the number of promotions at that time, and `term` is the current number.
         let is_ignored = ownership.configured == name
             && ownership.configured_in == self.claim()?.term
             && !ownership.is_taking_over
@@ -250,12 +246,9 @@ impl<'a> ServerContext<'a> {
             for scope in self.owned_scopes() {
                 let is_access = scope == CopyScope::Access;
                 // A secondary that was never set up to replicate ACLs keeps its own ACL data, but a
-                // former primary must replicate the new primary's.
-                //
-                // `has_own_tokens` recognizes a former primary only from the Raft state. This
-                // function may be building the very command that demotes this datacenter, and the
-                // Raft state does not show the demotion yet. So also check `was_primary` from the
-                // `ownership` argument, which does show it.
+                // former primary must replicate the new primary's. `has_own_tokens` is not enough,
+                // because this may be the very command that demotes this datacenter, which only
+                // `was_primary` shows yet.
                 let keeps_own_acl_data = is_access && !was_primary && self.has_own_tokens();
                 if !keeps_own_acl_data {
                     streams.insert(scope, stream(primary, is_access && lacks_tokens));
@@ -263,10 +256,8 @@ impl<'a> ServerContext<'a> {
             }
         }
         OwnershipUpdate {
-            // This function has read from the Raft state which datacenter is the primary, and what
-            // we replicate. `checked_at` is the index at which those facts last changed. If they
-            // change again before our command is applied, the state machine ignores the command as
-            // outdated.
+            // If the primary or the streams change after this index, before the command is applied,
+            // the state machine ignores the command as outdated.
             checked_at: self.view.copies().reconciled_at(),
             ownership,
             streams,

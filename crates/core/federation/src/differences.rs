@@ -19,8 +19,7 @@ use tribune_state::{Permissions, View};
 
 use crate::logins::awaits_primary;
 
-/// The replication status names the rows that differ between this datacenter and the one that it
-/// replicates from. It names at most this many.
+/// A message about the replication status names at most this many differing rows.
 const NAMES_MAX: usize = 10;
 /// A list of differences shows at most this many rows.
 const ROWS_MAX: usize = 1000;
@@ -140,12 +139,8 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     // When another datacenter becomes the primary, it takes over the ACL objects and configuration
     // entries. KV replication does not depend on which datacenter is the primary.
     let moves_with_primary = !matches!(scope, CopyScope::Keys(_));
-    // Datacenters recognize each other by their histories of writes. The new primary looks like an
-    // unrelated cluster if its history has no write in common with ours (`is_foreign`).
-    //
-    // We are looking for the harmless case in which our history is missing only because an older
-    // version of Tribune kept none. If we have ever recorded a history while replicating this data
-    // (`has_learned`), this is not that case.
+    // If this datacenter has ever recorded a history of writes while replicating this data
+    // (`has_learned`), an older version of Tribune cannot be why the histories share no write.
     let looks_unrelated = is_foreign && !copies.has_learned(scope);
     let has_same_anonymous_token = || {
         let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
@@ -190,13 +185,9 @@ pub fn list(
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
             let stored = view.copied_row(id).map(|stored| stored.row);
-            // A conflict is about two versions of a row. `stored` is the version that is in effect
-            // in this datacenter, and `saved` is the losing version, which the conflict record
-            // keeps.
-            //
-            // Usually our version has stayed in effect, and `saved` is the other datacenter's. With
-            // `ConflictKind::Replaced`, replication has overwritten our row, and `saved` is our old
-            // version.
+            // `stored` is the version of the row that is in effect here. `saved` is the losing
+            // version, which the conflict record keeps: usually the source's, but ours if it was
+            // `Replaced`.
             let saved = conflict.other.as_ref().map(|saved| &saved.row);
             let (state, copy_row, source_row) = match conflict.kind {
                 ConflictKind::OnlyHere => ("only in the copy", stored.as_ref(), None),
@@ -219,15 +210,23 @@ pub fn list(
         }
     }
 
+    add_pending_revocations(&mut differences, view, permissions, is_wanted);
+    differences
+}
+
+/// Lists the tokens that were revoked here, but that the primary has yet to delete.
+fn add_pending_revocations(
+    differences: &mut Differences,
+    view: &View,
+    permissions: &Permissions,
+    is_wanted: &dyn Fn(&RowId) -> bool,
+) {
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
-            // The token `id` was revoked in this datacenter, and the primary has yet to delete it.
-            // List it for the operator's information, although it needs no action.
-            //
-            // To count the rows that do need action, the CLI subtracts the listed revoked tokens
-            // from the total. `add` increases the total even if it cannot list a row, which would
-            // make that count too high. So call `add` only if the token can be listed.
-            if is_wanted(id) && can_list(&differences, permissions, id) {
+            // To count the rows that need action, the CLI subtracts the listed revoked tokens from
+            // the total. `add` increases the total even if it cannot list a row, so call it only if
+            // the token can be listed.
+            if is_wanted(id) && can_list(differences, permissions, id) {
                 let sides = Sides {
                     id,
                     state: REVOCATION_PENDING,
@@ -235,11 +234,10 @@ pub fn list(
                     copy: None,
                     source: conflict.other.as_ref().map(|token| &token.row),
                 };
-                add(&mut differences, view, permissions, sides);
+                add(differences, view, permissions, sides);
             }
         }
     }
-    differences
 }
 
 /// Returns true if the list has space for another row, and the caller may read the row `id`.

@@ -167,19 +167,16 @@ pub enum FollowStep {
 /// continues even if the deletions keep failing.
 #[derive(Clone, Copy)]
 enum RevocationTurn {
+    /// Ask the primary to delete the tokens.
     Send,
+    /// Fetch the primary's changes.
     Read,
+    /// Wait, to avoid a busy loop.
     Pause,
 }
 
 impl RevocationTurn {
-    /// Returns the next phase of ACL replication while token revocations are pending. `input` is
-    /// the result of the phase that has just ended.
-    ///
-    /// A secondary datacenter can revoke a global token, for example by deleting the auth method
-    /// that issued it. Other datacenters accept the token until the primary deletes it too. So the
-    /// secondary repeats three phases: ask the primary to delete the token (`Send`), fetch the
-    /// primary's changes (`Read`), and wait (`Pause`).
+    /// Returns the phase that follows the one whose result is `input`.
     fn after(input: &FollowInput) -> RevocationTurn {
         match input {
             FollowInput::RevocationsSent => RevocationTurn::Read,
@@ -203,26 +200,21 @@ pub struct Follower {
     /// The position in the source datacenter's log that replication must reach to count as up to
     /// date.
     target_position: Option<EpochIndex>,
-    /// Normally, only the Raft leader stores the changes that are replicated from another
-    /// datacenter. When a Raft follower sees that changes are pending, it sets this field to time
-    /// the leader, and so notices if the leader is stuck.
+    /// Set on a Raft follower that has seen pending changes, to notice if the leader fails to store
+    /// them.
     leader_wait: Option<LeaderWait>,
-    /// The progress of replication while either datacenter still runs an older version of Tribune.
-    /// Each round then fetches all rows and compares them with the local ones. This is `None`
-    /// during normal replication.
+    /// The progress of the fallback for older versions of Tribune, or `None` during normal
+    /// replication.
     earlier: Option<EarlierRound>,
 }
 
-/// Normally only the Raft leader stores the changes that are replicated from another datacenter. A
-/// Raft follower that sees pending changes uses this struct to time how long the leader takes, and
-/// so notices a leader that is stuck.
+/// Times how long the Raft leader takes to store the source datacenter's pending changes, so that a
+/// Raft follower notices a leader that is stuck.
 #[derive(Clone, Copy, Debug)]
 struct LeaderWait {
     since: Duration,
     /// The index at which the replicated rows had last changed when the wait began. If the rows
-    /// change again, the Raft leader is making progress, and the wait starts over. If they do not
-    /// change within `LEADER_WAIT_MAX`, this server considers the leader stuck, and tries to
-    /// replicate the pending changes itself.
+    /// change again, the Raft leader is making progress, and the wait starts over.
     revision: Index,
 }
 
@@ -240,10 +232,8 @@ enum EarlierRound {
     /// have changed since the last comparison. The next step is to fetch all of the source's rows
     /// and compare them with ours.
     Due,
-    /// This server is the Raft leader, and is writing changes to make the local rows match the
-    /// source datacenter. The value holds the source's rows, as fetched with the protocol of
-    /// earlier versions of Tribune. They are compared with ours again after the write, to find any
-    /// remaining differences.
+    /// The Raft leader is writing changes to make the local rows match these rows of the source
+    /// datacenter. They are compared again after the write, to find any remaining differences.
     Storing(EarlierRows),
 }
 
@@ -298,9 +288,8 @@ impl Follower {
         self.status.behind_since.is_none()
     }
 
-    /// `step` chooses each replication action from facts such as the replication token, and whether
-    /// this server is the Raft leader. This function returns true if one of those facts has changed
-    /// since, so that `step` might choose differently.
+    /// Returns true if a fact from which `step` chose its last action has changed, such as the
+    /// replication token or the Raft leadership.
     ///
     /// The caller must then end a `FollowStep::Pause` early, and call `step` again. It must cancel
     /// any other action, such as a query, only if `is_interruptible` also returns true.
@@ -315,10 +304,6 @@ impl Follower {
         }
         self.last_inputs = Some(self.step_inputs(context));
 
-        // When this datacenter revokes a global ACL token, the primary datacenter must delete the
-        // token too. Until it has, our leader cycles through three actions: ask the primary to
-        // delete the token, query the primary for changes, and pause. `input` is the result of the
-        // previous action, so it tells us which action is due.
         let turn = RevocationTurn::after(&input);
         let step = match input {
             FollowInput::Woken | FollowInput::RevocationsSent => self.ask(context),
@@ -386,14 +371,9 @@ impl Follower {
             self.status.behind_since.get_or_insert(context.now);
         }
 
-        // Choose how much to fetch from the other datacenter. Replicating is the Raft leader's job,
-        // so a Raft follower asks only for that datacenter's log position, which is enough to
-        // report the status. If the leader seems stuck (`is_leader_idle`), the follower fetches the
-        // rows and submits them as writes itself.
-        //
-        // The leader fetches the changes since `cursor`, the position up to which we have
-        // replicated. It fetches all rows if there is no such position, or if the other datacenter
-        // has no write history in common with us (`is_foreign`).
+        // A Raft follower needs only the source's log position, to report the status, unless the
+        // leader seems stuck. To store rows, fetch the changes since the cursor, or all rows if
+        // there is no cursor or the source shares no write history with us (`is_foreign`).
         let detail = if !context.is_leader && !self.is_leader_idle(context) {
             CopyDetail::Position
         } else if stream.cursor.is_some() && !stream.is_foreign {
@@ -419,10 +399,8 @@ impl Follower {
 
     /// Fails if replication needs a token, and this server has none.
     fn require_token(&self, context: ServerContext<'_>) -> Result<(), CopyError> {
-        // A former primary datacenter may have no replication token configured. So when the new
-        // primary announces its promotion, it includes the accessor id of a token to use instead,
-        // and we look up the secret in our own ACL data. Return a specific error if that token has
-        // since been deleted.
+        // A former primary may have no replication token configured, so it borrows one that the new
+        // primary has named in its announcement. That token may since have been deleted.
         let has_borrowed_token =
             context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
         if has_borrowed_token
@@ -475,21 +453,17 @@ impl Follower {
         self.status.behind_since.get_or_insert(context.now);
         let position = answer.head.position;
         if answer.is_only_position {
-            // This server is a Raft follower, which polls the other datacenter's log position only
-            // to report whether replication is up to date. That datacenter has new changes, so save
-            // its position in `target_position`. Replication counts as up to date once our leader
-            // has stored everything up to there.
-            //
-            // Keep an existing target, because under constant writes the leader might never reach a
-            // target that keeps moving. Replace it only if the other datacenter has had an election
-            // or a restore (a new `epoch`), after which the old position may be gone from its log.
+            // Replication counts as up to date once our Raft leader has stored everything up to the
+            // target. Keep an existing target, because under constant writes the leader might never
+            // reach one that keeps moving. Replace it only after an election or a restore in the
+            // source (a new `epoch`), which may have dropped the old position.
             let has_comparable_target = self
                 .target_position
                 .is_some_and(|target| target.epoch == position.epoch);
             if !has_comparable_target {
                 self.target_position = Some(position);
             }
-            self.note_wait(context);
+            self.start_leader_wait(context);
             return Ok(FollowStep::Pause(RETRY_PAUSE));
         }
 
@@ -499,12 +473,11 @@ impl Follower {
         Ok(FollowStep::Store(commands))
     }
 
-    /// Returns the next action after this server has stored changes replicated from another
-    /// datacenter. Normally, the next action is to query that datacenter again.
+    /// Returns the next action after this server has stored replicated changes, which is normally
+    /// to query the source datacenter again.
     ///
-    /// If either datacenter runs an older version of Tribune, we instead fetch all rows, and store
-    /// those that differ from ours. One batch of writes may not cover every difference, so this
-    /// function then repeats the comparison to find what is left.
+    /// In the fallback for older versions of Tribune, one batch of writes may not cover every
+    /// difference, so the comparison is repeated first.
     fn after_store(
         &mut self,
         context: ServerContext<'_>,
@@ -519,14 +492,10 @@ impl Follower {
         self.ask(context)
     }
 
-    /// Falls back on the replication protocol of older versions of Tribune, for when either
-    /// datacenter still runs such a version. Returns `FollowStep::AskEarlier`, which fetches all
-    /// rows from the datacenter that we replicate from.
+    /// Falls back on the replication protocol of older versions of Tribune, which fetches all rows.
     ///
-    /// The old protocol stores rows with ordinary write commands. But once rows have been
-    /// replicated with the current protocol, they are read-only here, and the state machine rejects
-    /// ordinary writes to them. Falling back is then impossible, and this function returns an
-    /// error.
+    /// That protocol stores rows with ordinary write commands. So this fails once rows have been
+    /// replicated with the current protocol, which makes them read-only here.
     fn ask_earlier(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
         let is_read_only = context.view.copies().guarded(&self.scope).is_some();
         if is_read_only {
@@ -537,12 +506,9 @@ impl Follower {
         Ok(FollowStep::AskEarlier(wait_for_change))
     }
 
-    /// Handles the response to the replication protocol of earlier versions of Tribune, which is
-    /// used while either datacenter runs such a version. `rows` holds all of the other datacenter's
-    /// rows.
-    ///
-    /// If the local rows differ, the Raft leader updates them to match. A Raft follower just waits
-    /// for the leader to do that.
+    /// Handles all of the source datacenter's `rows`, fetched with the protocol of older versions
+    /// of Tribune. If the local rows differ, the Raft leader updates them, and a Raft follower
+    /// waits for it.
     fn use_earlier(
         &mut self,
         context: ServerContext<'_>,
@@ -565,7 +531,7 @@ impl Follower {
 
     fn await_leader(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
         self.status.behind_since.get_or_insert(context.now);
-        self.note_wait(context);
+        self.start_leader_wait(context);
         if self.is_leader_idle(context) {
             Err(CopyError::LeaderIdle)
         } else {
@@ -573,13 +539,10 @@ impl Follower {
         }
     }
 
-    /// Call this when this server is waiting for its Raft leader to store changes replicated from
-    /// another datacenter. It starts a timer, and the leader is considered stuck once that timer
-    /// reaches `LEADER_WAIT_MAX`.
-    ///
-    /// If the timer is already running, it is restarted only if the replicated rows have changed
-    /// since it began, which shows that the leader is making progress.
-    fn note_wait(&mut self, context: ServerContext<'_>) {
+    /// Starts to time the Raft leader, which counts as stuck if it stores no replicated changes for
+    /// `LEADER_WAIT_MAX`. A running timer restarts only if the replicated rows have changed since
+    /// it began.
+    fn start_leader_wait(&mut self, context: ServerContext<'_>) {
         let revision = self.step_inputs(context).revision;
         if self
             .leader_wait
@@ -631,22 +594,15 @@ impl Follower {
         source_status: &FederationStatus,
         id: &RowId,
     ) -> bool {
-        // The primary datacenter rejects our replication token `id`, and we must decide whether to
-        // delete the token here too. If the primary lists the token as recently deleted, it was
-        // certainly revoked, so return true.
-        //
-        // Check this first, because it is direct evidence. The tests below only infer a revocation
-        // from the primary's history of writes, and can miss one after a restore.
+        // The primary's list of recently deleted tokens is direct evidence, so it comes first. The
+        // tests below only infer a revocation from its history of writes, and can miss one after a
+        // restore.
         if source_status.has_revoked(id) {
             return true;
         }
-        // The primary datacenter rejects our replication token `id`, because it has either revoked
-        // the token or lost it in a restore. To tell which, we would check whether the primary
-        // still knows the write that created the token.
-        //
         // If an older version of Tribune replicated the token to us, we do not know which write
-        // that was. Assume then that the token was revoked, so that it is deleted here too. That is
-        // safer than keeping a revoked token valid.
+        // created it. Assume then that it was revoked, which is safer than keeping a revoked token
+        // valid.
         let was_copied_without_lineage =
             !context.view.copies().has_learned(&self.scope) && !context.was_primary();
         if was_copied_without_lineage {
@@ -702,13 +658,9 @@ impl Follower {
     }
 }
 
-/// Returns the next replication action. Normally, that is to send `query`, which asks the other
-/// datacenter for its changes.
-///
-/// A global token that was revoked in this datacenter keeps working elsewhere until the primary
-/// deletes it too. While there are such tokens, our Raft leader cycles through three actions: it
-/// asks the primary to delete them, sends `query`, and pauses to avoid a busy loop. `turn` says
-/// which action is due.
+/// Returns the action that sends `query` to the source datacenter, unless tokens that were revoked
+/// here await their deletion in the primary. The Raft leader then takes the action that `turn` says
+/// is due.
 fn interleave_revocations(
     context: ServerContext<'_>,
     query: CopyQuery,
@@ -724,9 +676,8 @@ fn interleave_revocations(
     }
     match turn {
         RevocationTurn::Send => FollowStep::Revoke(revocations),
-        // This datacenter has revoked some global tokens, and keeps asking the primary to delete
-        // them too. Between two attempts, it replicates the primary's changes with `query`. Do not
-        // let that query block, because it would delay the next attempt.
+        // A blocking query would delay the next attempt to have the primary delete the revoked
+        // tokens.
         RevocationTurn::Read => FollowStep::Ask(query, None),
         RevocationTurn::Pause => FollowStep::Pause(RETRY_PAUSE),
     }
@@ -755,9 +706,8 @@ fn store_commands(
     answer: &SourceChanges,
 ) -> Vec<Command> {
     let seen_writes = context.view.copies().seen(scope);
-    // `plan.learned` is `None` if the datacenter that we replicate from has no write history in
-    // common with us. That happens if it has lost its data, or if an unrelated cluster has taken
-    // its name.
+    // `plan.learned` is `None` if the source shares no write history with us, because it has lost
+    // its data or is an unrelated cluster.
     let is_source_related = plan.learned.is_some();
     let mut parts = Parts::new(context, scope);
     let mut purges = Vec::new();

@@ -26,6 +26,9 @@ use tribune_state::secret::HIDDEN;
 use crate::verdict::{Comparison, RowPair, SourceRelation, SourceState, Verdict, conflict};
 use crate::{CopyError, ServerContext, logins, rolling_upgrade};
 
+/// The `branch` number of a row that has not been kept against a conflicting write.
+const UNBRANCHED: u64 = 0;
+
 /// The changes that this datacenter must store after one response from the datacenter that it
 /// replicates from (the source).
 #[derive(Debug, Default)]
@@ -37,13 +40,13 @@ pub(crate) struct CopyPlan {
     pub conflicts: BTreeMap<RowId, Option<Conflict>>,
     /// True if the response contains a new version of some row that we do not store, because we
     /// keep our own conflicting version. A datacenter that is becoming the primary checks this, so
-    /// that it does not claim to have all of the other datacenter's writes.
+    /// that it does not claim to have all of the source's writes.
     pub skips_writes: bool,
-    /// The other datacenter's version vectors, which summarize the writes that it has. When `rows`
-    /// are stored, these vectors are merged into ours, to record that we have those writes too.
+    /// The source's lineage, which summarizes the writes that it has. When `rows` are stored, it is
+    /// merged into ours, to record that we have those writes too.
     ///
-    /// This is `None` if the other datacenter has no write history in common with us, because it
-    /// has lost its data or is an unrelated cluster.
+    /// This is `None` if the source has no write history in common with us, because it has lost its
+    /// data or is an unrelated cluster.
     pub learned: Option<Lineage>,
 }
 
@@ -92,10 +95,9 @@ impl CopyPlan {
         plan.rename_displaced_rows(context);
         plan.rows.order_by_key(rank);
 
-        // `plan.learned` records which of the primary's writes this datacenter has replicated. With
-        // token replication off, we store only some of the tokens, so record only the writes to
-        // policies and roles. Otherwise, a token that we never fetched would later look like one
-        // that we had received and deleted.
+        // With token replication off, we store only some of the tokens, so record only the writes
+        // to policies and roles as learned. Otherwise, a token that we never fetched would later
+        // look like one that we had received and deleted.
         let is_partial = *scope == CopyScope::Access && context.lacks_tokens();
         let learned_scope = if is_partial {
             &CopyScope::Policies
@@ -200,27 +202,18 @@ impl CopyPlan {
                 continue;
             }
 
-            // A replicated policy or role has the same name as our row `id`. Names must be unique,
-            // so ours is renamed.
-            //
-            // `self.rows` may already hold a `RowChange::Confirm`, which gives our row a new
-            // version without changing its content. The rename stores a version too, and could undo
-            // that change. So remove the `Confirm`, and let the rename store the new version.
+            // The rename stores a version of the local row, which could undo a planned `Confirm` of
+            // a new version. So remove the `Confirm`, and let the rename store its version.
             let confirms_row = |change: &mut RowChange| match change {
                 RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
                 _ => false,
             };
-            // Store the local row under a new name, which frees its old name for the replicated
-            // row. If a `Confirm` was about to give the local row a new version, remove the
-            // `Confirm` and use its version here.
-            //
-            // The row is stored with `RowChange::Merge`, which is the variant for any row that this
-            // datacenter has computed itself, rather than received.
             let last_confirmation = self.rows.extract_if(.., confirms_row).last();
             let version = match last_confirmation {
                 Some(RowChange::Confirm(_, version)) => version,
                 _ => local.version,
             };
+            // `Merge` stores a row that this datacenter has computed itself, rather than received.
             self.rows
                 .push(RowChange::Merge(with_kept_name(displaced), version));
         }
@@ -228,7 +221,7 @@ impl CopyPlan {
 }
 
 /// Returns true if storing the replicated `row` would overwrite or alter a row that was edited
-/// locally, without the other datacenter having received the edit.
+/// locally, without the source having received the edit.
 ///
 /// That can happen in two ways:
 ///
@@ -285,14 +278,10 @@ fn deleted_intentions<'a>(
     let copies = context.view.copies();
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
-        // The other datacenter reports that it has deleted the intention `id`. Its responses can
-        // repeat old deletions, so normally skip a deletion that we have already received.
-        //
-        // There is an exception if both datacenters have edited the `service-intentions` entry that
-        // holds the intention. We may then have kept our version of the entry, including the
-        // intention, and recorded a conflict. When the other datacenter changes its version again,
-        // the two are compared anew. That comparison must know that the intention was deleted
-        // there.
+        // The source's responses can repeat old deletions of intentions, so skip those already
+        // received. The exception is an entry with a conflict, where we may have kept the
+        // intention. When the source changes that entry again, the new comparison must know of the
+        // deletion.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
@@ -337,21 +326,13 @@ fn source_relation(
 ) -> SourceRelation {
     let copies = context.view.copies();
     let head = &answer.head;
-    // A new datacenter that has never replicated accepts any cluster as its source. A former
-    // primary may never have replicated ACL objects or configuration entries either, because it
-    // wrote them itself. It must not count as new, or an unrelated cluster could overwrite its
-    // data.
-    //
-    // KV replication has its own source for each prefix, whichever datacenter is the primary. So
-    // for KV entries, having been the primary makes no difference.
+    // A former primary wrote its ACL objects and configuration entries itself. It must not count as
+    // a new datacenter, or an unrelated cluster could overwrite them. KV replication does not
+    // depend on which datacenter is the primary.
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
-    // We normally trust a source datacenter only if it shares a history of writes with us. Before
-    // the first replication there is no shared history, so any source must be accepted then.
-    //
-    // `is_first` is true if the data in `scope` was neither replicated before, according to the
-    // Raft state, nor written here as the primary. Older versions of Tribune did not record their
-    // replications in the same way, but saved an identifier of the source, such as its cluster id.
-    // `was_copied` is true if we have such an identifier.
+    // Before the first replication there is no shared history of writes, so any source must be
+    // accepted. Older versions of Tribune recorded no history, but saved an identifier of the
+    // source, such as its cluster id. `was_copied` is true if we have one.
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(context.view, scope, source).is_empty();
     let has_never_copied = is_first && !was_copied;
@@ -361,10 +342,8 @@ fn source_relation(
     } else if head.is_restored() {
         SourceRelation::RestoredFromElsewhere(head.position.era())
     } else if is_first && rolling_upgrade::is_origin(context.view, scope, source, &head.origins) {
-        // The cluster that sent `answer` shares no history of writes with us, so it looks
-        // unrelated. But its identity, such as its cluster id, matches the one that an older
-        // version of Tribune saved while replicating our rows. So it is our real source, and the
-        // history is missing only because older versions kept none.
+        // The source's identifier matches the one that an older version of Tribune saved. So it is
+        // our real source, and the shared history is missing only because older versions kept none.
         SourceRelation::Unrecorded
     } else if answer.is_complete && has_all_rows(context, scope, answer) {
         SourceRelation::Related
@@ -411,9 +390,7 @@ fn source_states<'a>(
     deleted_method_tokens: &BTreeSet<RowId>,
     answer: &'a SourceChanges,
 ) -> BTreeMap<RowId, SourceState<'a>> {
-    // `states` maps each row to what the other datacenter says about it. A row may be inserted
-    // several times, and the last insertion wins. So insert in this order: `Absent` (the answer
-    // does not mention the row), then `Deleted`, then `Present`.
+    // The last state inserted for a row wins, so the order is `Absent`, `Deleted`, `Present`.
     let mut states = BTreeMap::new();
     if answer.is_complete {
         let local_ids = context.view.copied_rows(scope).map(|local| local.row.id());
@@ -490,23 +467,13 @@ impl Planner<'_> {
         // the same accessor.
         let is_local_token = matches!(id, RowId::Acl(kind, id)
             if copy.is_none() && context.view.acl().get(*kind, id).is_some());
-        // We do not have this token, and by our clock it has expired. If we have replicated this
-        // version of the token before, it has since been removed here, so do not store it again. If
-        // the token is new to us, store it anyway. Our clock may be wrong, and the primary
-        // datacenter will not send the token a second time.
+        // An expired token that we have replicated before was removed here, so do not store it
+        // again. One that is new to us is stored anyway: our clock may be wrong, and the primary
+        // will not send it a second time.
         let has_expired_here = copy.is_none()
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
 
-        // Compare our row with the source datacenter's by calling `decide`, after handling three
-        // special cases:
-        //
-        // - Some rows are not replicated at all, such as locked keys.
-        // - An expired token counts as absent from the source.
-        // - The source redacts a token's secret if our replication token lacks `acl:write`. With
-        //   token replication on, that is an error, because we could not store new tokens. With it
-        //   off, we only keep up to date the tokens that clients have used here, so we fill in the
-        //   secret from our own copy.
         if is_unused_token || is_local_token || is_locked(&source_row.row) {
             self.clear_conflict(id);
         } else if has_expired_here {
@@ -514,8 +481,12 @@ impl Planner<'_> {
         } else if !has_hidden_secret(&source_row.row) {
             self.decide(id, copy.as_ref(), source);
         } else if !context.lacks_tokens() {
+            // The source redacts secrets if our replication token lacks `acl:write`. Token
+            // replication could then store no new tokens.
             return Err(CopyError::HiddenSecrets);
         } else if let Some(row) = with_secret(context, &source_row.row) {
+            // Without token replication, only the tokens stored here are updated, so our own copy
+            // supplies the redacted secret.
             let completed_row = VersionedRow { row, ..*source_row };
             self.decide(id, copy.as_ref(), SourceState::Present(&completed_row));
         } else {
@@ -563,14 +534,8 @@ impl Planner<'_> {
             .conflict(id)
             .filter(|conflict| conflict.kind != ConflictKind::Replaced);
 
-        // Decide whether to take over the source datacenter's state of the row (`Verdict::Follow`),
-        // or to keep our row (`copy`).
-        //
-        // The match first handles the cases with nothing to overwrite: neither side has the row,
-        // both have the same content, or our key is locked. Next come rows that may always be
-        // replaced, such as an anonymous token that grants nothing. For all other rows, `verdict`
-        // checks whether ours has an edit that the source never received, which replacing the row
-        // would lose.
+        // The cases in which nothing of value is overwritten come first. For all other rows,
+        // `verdict` checks whether ours has an edit that the source never received.
         let verdict = match (copy, source_row) {
             (None, None) => Verdict::Follow,
             (Some(copy), Some(source_row)) if copy.row.has_content_of(&source_row.row) => {
@@ -594,20 +559,15 @@ impl Planner<'_> {
             }),
         };
 
-        // When replication discards our version of a row, it saves that version in a conflict
-        // record, so that the operator can see what was lost. `unreported` is the version to save.
-        //
-        // If the row already has an unresolved conflict, that conflict has shown the operator our
-        // version. `unreported` is then `None`, so that the same difference is not reported twice.
+        // A discarded local row is saved in a conflict record, so that the operator can see what
+        // was lost. An open conflict has already shown that row, so it is not reported twice.
         let unreported = if open_conflict.is_some() { None } else { copy };
         match verdict {
             Verdict::Follow => self.follow(id, copy, source_row, None),
-            // Make our row match the source datacenter's. That may discard a local edit, so also
-            // save our old row in a conflict record for the operator to review.
+            // Overruling may discard a local edit, so save our old row for the operator to review.
             Verdict::Overrule => self.follow(id, copy, source_row, copy.cloned()),
-            // We have this token, but the primary datacenter does not. The primary has deleted the
-            // auth method that issued the token, which revokes the method's tokens. So delete this
-            // one too.
+            // The primary has deleted the auth method that issued this token, which revokes the
+            // token.
             Verdict::Keep if source_row.is_none() && self.deleted_method_tokens.contains(id) => {
                 self.follow(id, copy, None, unreported.cloned());
             }
@@ -646,7 +606,7 @@ impl Planner<'_> {
         self.plan.rows.push(change);
     }
 
-    /// Returns true in the special cases where we accept the other datacenter's state of a row
+    /// Returns true in the special cases where we accept the source's state of a row
     /// without comparing versions or reporting a conflict. In these cases, nothing of value can be
     /// lost here. For example, our anonymous token may be overwritten if it grants nothing.
     fn is_dispensable(
@@ -659,11 +619,9 @@ impl Planner<'_> {
         let is_foreign = self.comparison.relation == SourceRelation::Foreign;
 
         let Some(copy) = copy else {
-            // The primary datacenter has this row, but we do not. If the row was deleted here,
-            // replication normally does not bring it back, because that could undo a revocation.
-            //
-            // The token with which we replicate is an exception. This datacenter is still using it,
-            // and has fetched this very response with it, so storing it again is safe.
+            // A row that was deleted here normally does not come back, because that could undo a
+            // revocation. Our replication token is safe to store again, because it has fetched this
+            // very response.
             let Some(CopiedRow::Acl(row)) = source_row.map(|source_row| &source_row.row) else {
                 return false;
             };
@@ -671,11 +629,8 @@ impl Planner<'_> {
         };
 
         if source_row.is_none() && has_expired(context, &copy.row) {
-            // This token has expired, and the primary datacenter does not have it. Returning true
-            // makes replication delete it here without reporting a conflict.
-            //
-            // Only clusters whose format version is below `LEVEL_EXPIRY` need that. Newer clusters
-            // delete expired tokens themselves, with the `RemoveExpired` command.
+            // Replication deletes an expired token only in clusters whose format version is below
+            // `LEVEL_EXPIRY`. Newer clusters do that themselves, with the `RemoveExpired` command.
             return context.view.system().level < LEVEL_EXPIRY;
         }
         let CopiedRow::Acl(row) = &copy.row else {
@@ -683,12 +638,9 @@ impl Planner<'_> {
         };
 
         if source_row.is_none() {
-            // The primary datacenter does not have this ACL row. Check whether the row is the token
-            // that this datacenter created from its own `initial_management` setting. Only the
-            // primary's `initial_management` token should be valid, so a secondary deletes its own
-            // during its first replication.
-            //
-            // After that, a token with the same secret is treated like any other replicated row.
+            // Only the primary's `initial_management` token should be valid, so a secondary deletes
+            // its own during its first replication. After that, a token with the same secret is
+            // treated like any other replicated row.
             let is_first_copy =
                 !context.was_primary() && !context.view.copies().has_learned(&CopyScope::Access);
             return is_first_copy
@@ -742,7 +694,7 @@ impl Planner<'_> {
         self.set_conflict(id, conflict);
     }
 
-    /// Keeps the local row instead of taking the other datacenter's, and records the difference as
+    /// Keeps the local row instead of taking the source's, and records the difference as
     /// a conflict for an operator to resolve.
     fn keep(&mut self, id: &RowId, copy: Option<&VersionedRow>, source_row: Option<&VersionedRow>) {
         self.record_conflict(id, copy.is_some(), source_row);
@@ -753,14 +705,12 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the version to store with a local row when we keep that row and reject the other
-    /// datacenter's.
+    /// Returns the version to store with a local row when we keep that row and reject the source's.
     ///
-    /// Our version vector lists every write that we have received, even one that we reject. From
-    /// the vector alone, other datacenters would conclude that our row is a later edit of the
-    /// rejected write, and would overwrite their rows with ours. To prevent this, our version gets
-    /// a new random number in its `branch` field. A datacenter whose row has a different number
-    /// treats the two rows as conflicting.
+    /// Our lineage lists even the writes that we reject. From it alone, other datacenters would
+    /// take our row for a later edit of the rejected write, and overwrite their rows with ours. So
+    /// our version gets a new `branch` number, and rows with different numbers count as
+    /// conflicting.
     fn branch_off(&self, kept: &VersionedRow, source_row: Option<&VersionedRow>) -> RowVersion {
         let branch = kept.version.branch;
         let Comparison {
@@ -770,34 +720,24 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // We are keeping our row and rejecting `source_row`. Other datacenters recognize such a
-            // conflict by the rows' different `branch` numbers, but here the numbers are equal. So
-            // give our row a new number if `source_row` is a write that we have not received
-            // before.
+            // Equal branch numbers would hide the conflict, so branch off if the rejected row is a
+            // write that we have not received before.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // When we keep our row despite a conflicting write from another datacenter, we mark our
-            // row with a new random `branch` number. Without the mark, other datacenters would see
-            // only that we have received that write, and would take our row for a later edit of it.
-            //
-            // Here, the other datacenter's row is missing, or is on another branch. Mark our row if
-            // it has no mark yet (`branch` is 0). Also mark it anew if the other datacenter knows
-            // of writes that we do not, because one of them could be a change to this row.
+            // The source's row is missing, or is on another branch. A row that has already branched
+            // does so again if the source knows of writes that we do not, because one of them could
+            // be a change to this row.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
-                let has_branched = branch != 0;
+                let has_branched = branch != UNBRANCHED;
                 !has_branched || learns_writes
             }
         };
         let branch = if needs_new_branch {
-            // We have kept our row despite a conflicting write from another datacenter, and mark
-            // that with a new `branch` number. A datacenter whose row has a different number then
-            // sees a conflict, instead of taking our row for a later edit of its own. The number is
-            // random, so that two datacenters do not pick the same one. Avoid 0, which stands for
-            // an unmarked row.
-            self.context.random.max(1)
+            // The branch number is random, so that two datacenters do not pick the same one.
+            self.context.random.max(UNBRANCHED + 1)
         } else {
             branch
         };
@@ -807,9 +747,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Reports to the operator that the row `id` differs between this datacenter and the one that
-    /// it replicates from. The conflict record is added to `self.plan`, the list of changes to be
-    /// stored. `has_copy` is true if the row will exist in this datacenter after those changes.
+    /// Plans a conflict record, which tells the operator that the row `id` differs from the
+    /// source's. `has_copy` is true if the row will exist in this datacenter after the planned
+    /// changes.
     fn record_conflict(&mut self, id: &RowId, has_copy: bool, source_row: Option<&VersionedRow>) {
         if source_row.is_some_and(|source_row| self.comparison.is_new(id, source_row)) {
             self.plan.skips_writes = true;
@@ -821,9 +761,8 @@ impl Planner<'_> {
         self.set_conflict(id, None);
     }
 
-    /// A conflict record tells the operator that the row `id` differs from the source datacenter's.
-    /// This function adds a change to `self.plan` that stores `new` as that record, or removes the
-    /// record if `new` is `None`.
+    /// Plans to store `new` as the conflict record of the row `id`, or to remove the record if
+    /// `new` is `None`.
     ///
     /// A record of kind `Replaced` is never removed here. It holds a local edit that replication
     /// has overwritten, which an operator must see first.

@@ -82,9 +82,8 @@ impl<Task> DnsMemory<Task> {
     ) -> Option<CachedDnsAnswer> {
         if let Some(topic) = view_topic(cache, query) {
             let found = cache.view(context, &topic, token)?;
-            // `age` is `None` while a server streams changes to the cached data and so keeps it up
-            // to date. If the data may be stale and a server is reachable, return `None`, so that
-            // the caller asks the server.
+            // A view has no `age` while a server keeps it up to date. If it may be stale, let the
+            // caller ask a reachable server instead.
             let is_stale = found.age.is_some();
             if is_stale && context.is_connected {
                 return None;
@@ -100,13 +99,12 @@ impl<Task> DnsMemory<Task> {
         ))
     }
 
-    /// Called when a DNS query could not be answered from up-to-date data in memory. If the same
-    /// query has been answered before, it is likely to come again. The agent then starts keeping
-    /// its result up to date in memory, so that it need not ask a server next time.
+    /// Called when a DNS query could not be answered from up-to-date data in memory. If the query
+    /// has been answered before, the agent starts keeping its result up to date, preferably as a
+    /// view.
     ///
-    /// If possible, the agent does that by subscribing to the servers' stream of changes. Otherwise
-    /// it calls the closure `follow`, which must spawn a task that repeats a blocking query. The
-    /// closure's argument is the `wait` time for that blocking query.
+    /// If no view is possible, this calls `follow`, which must spawn a task that repeats a blocking
+    /// query. The closure's argument is the `wait` time for that query.
     pub fn note_miss(
         &mut self,
         cache: &mut ClientCache,
@@ -114,9 +112,8 @@ impl<Task> DnsMemory<Task> {
         key: (Query, Caller),
         follow: impl FnOnce(Duration) -> Task,
     ) {
-        // Start keeping a query's result up to date only if the same query has been answered
-        // before. A query that we see for the first time may be a one-off, such as a lookup of a
-        // mistyped name, and is not worth a subscription or a blocking query.
+        // A query that we see for the first time may be a one-off, such as a lookup of a mistyped
+        // name, and is not worth a subscription or a blocking query.
         let (query, caller) = &key;
         if cache.answers.find(&encode_query(query, caller)).is_none() {
             return;
@@ -168,9 +165,8 @@ impl<Task> DnsMemory<Task> {
                 .permissions
                 .keeps_answer(permissions == followed.permissions);
         if !keeps_old_answer {
-            // If no DNS client has asked for this query within `IDLE_MAX`, drop its cached answer
-            // and stop refreshing it. The enclosing `if` skips this cleanup while we serve an old
-            // answer during a server outage, because a dropped answer could not be fetched again.
+            // Drop an idle answer only here, and not while it is served during a server outage,
+            // when it could not be fetched again.
             if followed.used_at + IDLE_MAX < now {
                 self.queries.remove(key);
                 return None;

@@ -80,14 +80,11 @@ impl ClientCache {
         have_changed
     }
 
-    /// The agent can hold the same data twice: as a local copy that the servers keep up to date,
-    /// and as the cached last answer to a query. The local copy can be dropped, for example if it
-    /// grows too large. The cached answer is then the fallback in an outage, so it must be
-    /// refreshed when the query is answered from a changed copy.
+    /// True if an answer to the query `key` is cached, but was not computed from `found`, the
+    /// current state of the agent's local copy of the data.
     ///
-    /// `found` is the current state of the local copy. This function returns true if the cached
-    /// answer to the query `key` was not computed from that state. It returns false if no answer is
-    /// cached, because there is then nothing to refresh.
+    /// Such an answer must be refreshed, because it is the fallback in an outage if the local copy
+    /// is dropped, for example for growing too large.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
         self.answers
             .find(key)
@@ -142,36 +139,27 @@ impl ClientCache {
         context: &CacheContext,
         caller: &Caller,
     ) -> impl FnOnce() -> Vec<KnownService> + use<> {
-        // We would like to use all cached services, whichever token fetched them, and filter them
-        // here by the caller's permissions. But the agent computes permissions with its own default
-        // ACL policy, which may be more lenient than that of the servers. So filtering here is safe
-        // only if the agent's default policy is `deny`.
-        //
-        // With any other policy, use only the data that a server has already filtered for the
-        // caller's token.
+        // The agent computes permissions with its own default ACL policy, which may be more lenient
+        // than that of the servers. So it may filter all cached services by the caller's
+        // permissions only if that policy is `deny`.
         let last_permissions = self.permissions.last(context, caller);
         let permissions = if self.permissions.denies_by_default() {
             last_permissions
         } else {
             None
         };
-        let only_token = if permissions.is_none() {
-            Some(caller.digest())
-        } else {
-            None
+        let (permissions, only_token) = match permissions {
+            Some(permissions) => (permissions, None),
+            // Use only the services that a server has already filtered for the caller's token.
+            // They need no further filtering.
+            None => (Permissions::All, Some(caller.digest())),
         };
         let mut views = self
             .views
             .services(context.now, context.wall_ms, only_token.as_ref());
-        // `permissions` is `None` if the agent cannot filter services by the caller's ACL
-        // permissions itself. In that case, `views` holds only the services that a server has
-        // already filtered for the caller's token. No more filtering is needed, so use
-        // `Permissions::All`.
-        let permissions = permissions.unwrap_or(Permissions::All);
-        // Drop the cached services that are too stale to serve. `age` is the time since a service's
-        // data was last known to be current. It is `None` while a server is streaming that
-        // service's changes. The data is then as fresh as the last message from a server, so use
-        // `server_age`.
+
+        // A service has no `age` while a server streams its changes. It is then as fresh as the
+        // last message from a server.
         let server_age = context.heard.age(context.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(server_age)));
 
@@ -200,12 +188,9 @@ impl ClientCache {
         let found = self
             .views
             .find(context.now, context.wall_ms, topic, token)?;
-        // Do not serve cached data that is older than `max_stale`. With `acl.down_policy = "deny"`,
-        // the TTL of cached ACL permissions is a second limit, because the data was filtered by
-        // permissions that must not be trusted for longer.
-        //
-        // `age` is `None` while a server is streaming updates to the data, which then counts as
-        // current.
+        // With `acl.down_policy = "deny"`, the TTL of ACL permissions limits the data's age as well
+        // as `max_stale`, because those permissions have filtered the data. Data without an `age`
+        // is current.
         if found.age.is_some_and(|age| !self.may_answer(age)) {
             return None;
         }

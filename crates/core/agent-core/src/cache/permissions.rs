@@ -106,10 +106,8 @@ impl PermissionCache {
             self.store(caller, &permissions, context.now + RENEWAL_TIME);
             PermissionStep::UseAndRenew(permissions)
         } else {
-            // Ask a server for the token's current permissions. With `ExtendCache`, we can use the
-            // outdated permissions if no server answers, so wait only briefly for the answer. The
-            // other policies do not fall back on those permissions, so set no time limit of our
-            // own.
+            // With `ExtendCache`, the outdated permissions serve if no server answers, so wait only
+            // briefly. The other policies do not fall back on them, and set no time limit.
             let wait_max = if self.down_policy == DownPolicy::ExtendCache {
                 Some(STALE_WAIT_MAX)
             } else {
@@ -133,8 +131,7 @@ impl PermissionCache {
         let allows_by_default = true;
         let rules = match (self.down_policy, outdated) {
             (DownPolicy::Allow, _) => TokenRules::none(allows_by_default),
-            // With `down_policy = "deny"`, a token that no server can check gets no permissions.
-            // `TokenRules::unchecked` returns rules that deny everything.
+            // `TokenRules::unchecked` denies everything.
             (DownPolicy::Deny, _) => TokenRules::unchecked(),
             (_, Some(permissions)) => {
                 self.store(caller, &permissions, asked_at + RENEWAL_TIME);
@@ -181,10 +178,8 @@ impl PermissionCache {
         let is_cached = self.entries.find(caller, |_| Some(())).is_some();
         if !is_cached {
             let permissions = self.resolver.with_own_default(caller, Some(rules));
-            // These permissions were saved before the agent restarted, and may have changed since.
-            // Store them with an expiry time of zero, which is the moment of the agent's start and
-            // so already past. The agent then asks a server for current permissions, and
-            // `acl.down_policy` decides whether it may use the saved ones until it has those.
+            // The saved permissions may have changed since the restart. They expire at time zero,
+            // the agent's start, so `acl.down_policy` decides whether they may be used.
             let already_outdated = Duration::ZERO;
             self.store(caller, &permissions, already_outdated);
         }

@@ -130,30 +130,23 @@ pub struct ClientRead<'a> {
     /// The encoded query, including the token. It is the key under which the answer is cached.
     key: &'a Bytes,
     mode: ReadMode,
-    /// The key for finding this query's data among the data that the agent mirrors from the
-    /// servers. It consists of the data's topic and the caller's token. `None` if the agent cannot
-    /// mirror the data for this kind of query.
+    /// The topic and token under which the agent finds its view of this query's data. `None` if
+    /// this kind of query has no view.
     view_key: Option<(FeedTopic, TokenId)>,
-    /// For a blocking query that waits on the agent's local copy of the data: the copy's position
-    /// in the servers' stream of changes when the wait began.
-    ///
-    /// The copy can be replaced during the wait, for example if the token's permissions change. The
-    /// query's index then means nothing for the new copy, so the query must return. It detects a
-    /// replacement by a lower index, or by a different cluster or permissions in the position.
+    /// For a blocking query that waits on a view: the view's position in the servers' stream of
+    /// changes when the wait began. It reveals whether the view is replaced during the wait.
     waits_from: Option<Position>,
     /// True if a server has not answered this read in time, but the request to it is still open. If
     /// the cache cannot answer either, the read then goes back to waiting for that server instead
     /// of failing.
     is_server_pending: bool,
-    /// While no server is reachable, the agent can fetch a service's instances from another client
-    /// agent, and must then filter them by ACL itself. This field holds the caller's permissions
-    /// for that filtering, from when `ask_keepers` requests the instances until `use_newest`
-    /// receives them.
+    /// The caller's ACL permissions, with which the agent filters a keeper's list of instances.
+    /// They are held from the request in `ask_keepers` until `use_newest` receives the list.
     keeper_permissions: Option<Permissions>,
     /// The cached previous answer to this query, which is the fallback when no server responds. It
     /// may be served only after the caller's current permissions have been checked, so it is kept
     /// here until those are known.
-    remembered: Option<RememberedAnswer>,
+    last_answer: Option<RememberedAnswer>,
 }
 
 impl<'a> ClientRead<'a> {
@@ -167,7 +160,7 @@ impl<'a> ClientRead<'a> {
             waits_from: None,
             is_server_pending: false,
             keeper_permissions: None,
-            remembered: None,
+            last_answer: None,
         }
     }
 
@@ -188,12 +181,9 @@ impl<'a> ClientRead<'a> {
             ..
         }) = cache.view(context, topic, token)
         else {
-            // The agent has no usable local copy of the data that this blocking query asks for. If
-            // the query has not started to wait yet, let it wait on a server.
-            //
-            // If it has been waiting on a local copy, that copy has since been dropped or become
-            // too old. End the wait, so that the query is answered like a non-blocking read.
-            // Returning early is harmless, because the client just sends its next blocking query.
+            // If the query has been waiting on a view, that view has been dropped or become too
+            // old. Ending the wait early is harmless, because the client just sends its next
+            // blocking query.
             let has_waited_on_view = self.waits_from.is_some();
             return if has_waited_on_view {
                 WaitStep::Done
@@ -202,31 +192,20 @@ impl<'a> ClientRead<'a> {
             };
         };
         let start = *self.waits_from.get_or_insert(content.position);
-        // While the blocking query waited, the agent may have replaced its local copy of the data
-        // with a completely new one. The query must then return, because its index cannot be
-        // compared with that of the new copy.
-        //
-        // A replacement shows in one of two ways. Either the copy's index has gone backwards, or
-        // its `scope` has changed, which identifies the cluster and the ACL permissions with which
-        // the data was read.
+        // If the view has been replaced by a new one, the query must return, because its index
+        // cannot be compared with the new view's. The `scope` identifies the cluster and the ACL
+        // permissions with which the data was read.
         let is_replaced =
             start.scope != content.position.scope || start.index > content.position.index;
-        // Check whether the data has changed since `index`, the index that the client is blocking
-        // on. Use `content.index` for that, because a response would carry it.
-        // `content.position.index` would be wrong: it only says how far the agent has followed the
-        // servers' stream of changes.
+        // Compare the client's index with `content.index`, which a response would carry.
+        // `content.position.index` only says how far the agent has followed the stream of changes.
         let has_changed = content.index.index > index;
         let view_can_answer = has_changed && self.mode.accepts_copy;
         if is_replaced || view_can_answer {
             WaitStep::Done
         } else if has_changed || !is_followed {
-            // Send this blocking query to a server, for one of two reasons:
-            //
-            // - The data has changed, but the client does not accept cached answers. The query has
-            //   used the agent's local copy only to wait for the change, and a server must supply
-            //   the answer.
-            // - The agent's local copy receives no updates from the servers, so waiting for it to
-            //   change would be pointless.
+            // A server must take over the blocking query: either the data has changed and the
+            // client accepts no cached answer, or the view receives no updates to wait for.
             WaitStep::OnServer
         } else {
             WaitStep::OnView(topic.clone())
@@ -344,8 +323,7 @@ impl<'a> ClientRead<'a> {
         Some(ReadStep::FromView(found, age))
     }
 
-    /// While no server is reachable, the agent can fetch a service's instances from keepers (other
-    /// client agents that store them for outages). Returns the `ReadStep` that does so.
+    /// Returns the step that fetches a service's instances from the keepers.
     ///
     /// Returns `None` if this read is not for a service's instances, if the agent's credentials for
     /// the keepers have expired, or if it could not filter the instances by the caller's ACL
@@ -361,13 +339,9 @@ impl<'a> ClientRead<'a> {
         };
         let last_permissions = cache.permissions.last(context, self.caller)?;
         let permissions = self.keeper_permissions.insert(last_permissions);
-        // No server is reachable, so we want to fetch a service's instances from other client
-        // agents. Their lists are unfiltered, so this agent must remove the instances that the
-        // caller may not see.
-        //
-        // If the servers use ACLs (`is_checked`) but this agent has ACLs disabled, it cannot
-        // filter, and so must not fetch the lists. `Permissions::All` reveals that case, because it
-        // stands for disabled ACLs and not for any real token.
+        // The keepers' lists are unfiltered, so this agent must remove the instances that the
+        // caller may not see. It cannot if the servers use ACLs but it has them disabled, which is
+        // what `Permissions::All` stands for.
         let can_filter = !access.is_checked || *permissions != Permissions::All;
         let may_ask = can_filter && context.wall_ms < access.until_ms;
         if !may_ask {
@@ -385,28 +359,25 @@ impl<'a> ClientRead<'a> {
         list: Option<SealedRows>,
     ) -> ReadStep {
         let last = cache.answers.find(self.key);
-        self.remembered = last.filter(|last| !context.has_expired(last.confirmed.at));
+        self.last_answer = last.filter(|last| !context.has_expired(last.confirmed.at));
         let last_age = self
-            .remembered
+            .last_answer
             .as_ref()
             .map(|last| last.confirmed.age(context.now));
         let permissions = self.keeper_permissions.take();
         if let (Some(list), Some(permissions)) = (list, permissions) {
             let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
             let listed_at = context.now.saturating_sub(age);
-            // No server has answered the read, but another client agent has sent us `list`, its
-            // cached list of the service's instances. The list must pass two age checks.
-            //
             // `may_answer` applies the operator's limits, such as `max_stale`. `has_expired`
-            // rejects a list that was already long out of date when this agent last heard from a
-            // server.
+            // rejects a keeper's list that was already long out of date when this agent last heard
+            // from a server.
             let is_usable = cache.may_answer(age) && !context.has_expired(listed_at);
             let is_newer = last_age.is_none_or(|last_age| age < last_age);
             if is_usable && is_newer {
                 return ReadStep::FromKeeper(list, permissions, age);
             }
         }
-        if self.remembered.is_some() {
+        if self.last_answer.is_some() {
             ReadStep::ResolvePermissions
         } else {
             self.refuse_or_wait(Refusal::NoUsableCopy)
@@ -426,7 +397,7 @@ impl<'a> ClientRead<'a> {
         context: &CacheContext,
         permissions: Option<Permissions>,
     ) -> ReadStep {
-        let (Some(last), Some(permissions)) = (self.remembered.take(), permissions) else {
+        let (Some(last), Some(permissions)) = (self.last_answer.take(), permissions) else {
             return self.refuse_or_wait(Refusal::PermissionsUnknown);
         };
         let has_same_permissions = permissions == last.permissions;

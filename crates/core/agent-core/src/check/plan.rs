@@ -174,9 +174,8 @@ pub(crate) fn plan(
             ("tcp", probe(check, spec, eager))
         }
         (Some((kind, api_name)), _) => (api_name, run_of_kind(check, kind, limits)?),
-        // The definition names no kind of check, and there is no service port to probe by default.
-        // `refuse_contradictions` has already rejected such a definition, so this arm only makes
-        // the match complete.
+        // `refuse_contradictions` has already rejected a definition with nothing to run, so this
+        // arm only completes the match.
         (None, None) => return Err(invalid(messages::CHECK_NEEDS_TTL)),
     };
 

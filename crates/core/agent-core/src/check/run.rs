@@ -58,9 +58,8 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
     };
     check.is_last_chance = false;
     match &check.plan.run {
-        // An `eager` check is one that was defined with only an interval, and tests whether its
-        // service's port accepts connections. To notice quickly that the service is up, run the
-        // check at once, and retry failures rapidly until one interval has passed.
+        // An `eager` check tests whether its service's port accepts connections. To notice quickly
+        // that the service is up, run it at once, and retry failures rapidly for one interval.
         Run::Probe(probe) if probe.eager => {
             check.stage = Stage::Starting {
                 until: state.now + probe.every,
@@ -254,8 +253,7 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     }
 
     check.history.run_state = RunState::Idle;
-    // A probe (one run of the check) may not start as soon as we request it. `result.waited` is the
-    // length of that delay, so add it to get the real start time.
+    // `result.waited` is the delay between the request for the probe and its real start.
     let late = requested_at.saturating_sub(due) + result.waited;
     let began = requested_at + result.waited;
     check.history.last = Some(LastRun {
@@ -292,35 +290,42 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
 
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
     let mut output = cut(result.output, limit);
-    // If the check belongs to a mesh proxy with a faulty configuration, append what is wrong.
     let proxy_note = if state.settings.discard_check_output {
         None
     } else {
         state.proxies.notes.get(&check.row.service_id)
     };
-    let has_note_changed = match proxy_note {
-        Some(note) => !check.row.output.ends_with(note),
-        None => check.history.had_note,
-    };
-    check.history.had_note = proxy_note.is_some();
-    if let Some(note) = proxy_note {
-        output = format!("{output}\n{note}");
-    }
+    let has_note_changed = append_proxy_note(check, proxy_note.map(String::as_str), &mut output);
 
     let is_critical = status == CheckStatus::Critical;
     state.schedule.timers.set(Timer::Run(id.clone()), next_run);
     on_judged(state, &id, &result.status, status, output);
-    // If the check belongs to a misconfigured mesh proxy, a note about the mistake was appended to
-    // its output above. A change of output alone normally reaches the catalog only after a delay.
-    // If the note has changed, write the check at once, so that operators see the change promptly.
+    // A change of output alone normally reaches the catalog only after a delay. Write a changed
+    // note about a mesh proxy at once, so that operators see it promptly.
     if has_note_changed {
         state.check_changed(&id);
     }
-    if is_last_chance && has_failed && is_critical {
+    let counts_towards_removal = has_failed && is_critical;
+    if counts_towards_removal && is_last_chance {
         remove_service(state, &id);
-    } else if has_failed && is_critical && stage == Stage::Steady {
+    } else if counts_towards_removal && stage == Stage::Steady {
         arm_removal(state, &id);
     }
+}
+
+/// Appends `note`, which says what is wrong with a mesh proxy's configuration, to the `output` of
+/// the proxy's check. Returns true if the note has changed since the check's previous run.
+fn append_proxy_note(check: &mut Check, note: Option<&str>, output: &mut String) -> bool {
+    let has_changed = match note {
+        Some(note) => !check.row.output.ends_with(note),
+        None => check.history.had_note,
+    };
+    check.history.had_note = note.is_some();
+    if let Some(note) = note {
+        output.push('\n');
+        output.push_str(note);
+    }
+    has_changed
 }
 
 /// Returns when a check should run next. Normally that is `due + every`, so that the schedule does
@@ -350,8 +355,8 @@ pub(crate) fn on_report(state: &mut State, id: &CheckId, status: CheckStatus, ou
         });
     }
     let is_critical = status == CheckStatus::Critical;
-    // This status comes from a TTL or alias check, not from a probe. Thresholds such as
-    // `failures_before_critical` do not apply, so the check takes the status unchanged.
+    // Thresholds such as `failures_before_critical` apply only to probes, so the check takes the
+    // reported status unchanged.
     let found = status.clone();
     on_judged(state, id, &found, status, output);
     if is_critical {
@@ -369,9 +374,8 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
         return;
     }
     if has_probe(check) {
-        // The check has been critical for long enough to deregister its service. The service may
-        // have recovered since the last run, so run the check once more first. `is_last_chance`
-        // makes `on_result` deregister the service if the next result is a failure too.
+        // The service may have recovered since the last run. `is_last_chance` makes `on_result`
+        // deregister the service if the next result is a failure too.
         check.is_last_chance = true;
         let now = state.now;
         on_due(state, id, now);
@@ -389,9 +393,8 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
         state.schedule.timers.set(timer, at);
     }
     for check in state.checks.values_mut() {
-        // While a service is starting, its check is retried rapidly until the deadline `until`. The
-        // machine has just been suspended for the duration `span`, during which the service could
-        // make no progress. So extend the deadline by `span`, unless it had already passed.
+        // A starting service could make no progress while the machine was suspended, so extend the
+        // time in which its check is retried rapidly.
         if let Stage::Starting { until } = &mut check.stage
             && *until > state.now
         {
@@ -592,10 +595,8 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
         return;
     }
 
-    // A check's first result is logged further down if it is not passing, even if only the output
-    // changes. The caller has already counted the current result, so a count of 1 means that it is
-    // the first. Aliases of local services are excluded, because they only copy the results of this
-    // agent's other checks.
+    // The current result is already counted, so a count of 1 means that it is the first. Aliases of
+    // local services are excluded, because they only copy the results of other checks.
     let is_first_own_result =
         check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
     let row = Arc::make_mut(&mut check.row);

@@ -112,9 +112,8 @@ impl Import {
 struct MergedServices {
     /// The imported services that Tribune did not have before.
     added: SortedSet<ServiceId>,
-    /// Tribune imports a Consul agent's services each time that it replaces that agent on a node.
-    /// These services came from an earlier import, and have since been deregistered in Tribune, so
-    /// this import skips them.
+    /// The services from an earlier import that have since been deregistered in Tribune. This
+    /// import skips them.
     deregistered: Vec<ServiceId>,
 }
 
@@ -147,11 +146,10 @@ fn merge_services(
     }
 }
 
-/// Adds a Consul agent's `checks` to `saved`. Consul and Tribune may take turns on a node, so there
-/// may have been an earlier import, and only the checks that are new since then are added.
+/// Adds the checks to `saved` that were registered with Consul's agent since the last import.
 ///
-/// A check from an earlier import that was then deregistered in Tribune stays deregistered. Returns
-/// the ids of those checks, so that the caller can report them.
+/// Returns the ids of the checks from an earlier import that were then deregistered in Tribune.
+/// They stay deregistered.
 fn merge_checks(
     checks: Vec<ImportedCheck>,
     added_services: &SortedSet<ServiceId>,
@@ -160,10 +158,8 @@ fn merge_checks(
     let mut deregistered = Vec::new();
     for check in checks {
         let id = CheckId::from(check.definition.check_id.as_str());
-        // We are importing the checks of a Consul agent. Normally, only those that are new since
-        // the last import are taken, so that a check deregistered in Tribune does not return. But
-        // if this import adds the check's service, take the check in any case, so that the service
-        // does not lack its checks.
+        // If this import adds the check's service, take even an old check, so that the service does
+        // not lack its checks.
         if check.is_new || added_services.contains(&check.service) {
             saved.states.remove(&id);
             let persisted = persisted_check(check, saved);

@@ -32,7 +32,23 @@ use crate::service::PersistedService;
 use crate::state::State;
 use crate::timers::timer_queue::Timer;
 
-/// One JSON line of the file of registrations.
+/// The format of the file.
+const FORMAT: u32 = 1;
+/// The format number that the earliest versions of Tribune wrote into the file of saved services
+/// and checks. The agent still reads such files, which differ only in how check states are encoded.
+/// A future format must therefore not reuse this number.
+const FORMAT_OF_FIRST_AGENTS: u32 = 2;
+/// How long a changed check status waits before it is saved to disk, so that one write can save
+/// many of them. Registrations are saved without delay.
+const STATES_WAIT: Duration = Duration::from_secs(1);
+/// The wait after a failed save.
+const RETRY: Duration = Duration::from_secs(5);
+/// The journal file is compacted once it is larger than `GROWTH_FACTOR` times its live data, plus
+/// `GROWTH_BYTES`.
+const GROWTH_FACTOR: usize = 4;
+const GROWTH_BYTES: usize = 1024 * 1024;
+
+/// One JSON line of the journal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Line {
     /// The first line of the file, which gives the version of its format.
@@ -87,17 +103,12 @@ pub(crate) struct Journal {
     /// The check statuses that were loaded from disk when the agent started. Each is kept here
     /// until its check is registered.
     pub restored: SortedMap<CheckId, PersistedState>,
-    /// A running count of the changes queued for the journal, the file in which the agent saves its
-    /// services and checks. A change is on disk once the counter `saved` reaches the value that
-    /// this counter had after queuing it.
+    /// The number of changes queued for the journal so far, whether written or not.
     pub put: u64,
-    /// How many of the changes that were queued for the agent's journal file have been written to
-    /// disk. The field `put` counts all the queued changes, whether written or not.
+    /// The number of queued changes that are on disk. It catches up with `put`.
     pub saved: u64,
-    /// The value of `put` at the moment when the current write to the journal file began, or `None`
-    /// if no write is in progress. `put` is the running total of the changes that have been queued
-    /// for that file. When the write succeeds, this value is copied to `saved`, the running total
-    /// of the changes that are on disk.
+    /// The value of `put` when the current write to the journal began, or `None` if no write is in
+    /// progress. When the write succeeds, `saved` takes this value.
     put_being_saved: Option<u64>,
     /// The length of the file, including a write that is in progress.
     file_bytes: usize,
@@ -113,7 +124,7 @@ pub(crate) struct Journal {
     can_append: bool,
 }
 
-/// The decoded contents of a file of registrations.
+/// The decoded contents of the journal.
 #[derive(Debug, Default)]
 pub(crate) struct SavedRegistrations {
     pub services: SortedMap<ServiceId, PersistedService>,
@@ -125,7 +136,7 @@ pub(crate) struct SavedRegistrations {
     pub torn_bytes: usize,
 }
 
-/// Why a file of registrations cannot be used.
+/// Why the journal of saved registrations cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// A line is damaged.
@@ -153,22 +164,6 @@ pub enum RestoreError {
     #[error("{0}")]
     Declared(RequestError),
 }
-
-/// The format of the file.
-const FORMAT: u32 = 1;
-/// The format number that the earliest versions of Tribune wrote into the file of saved services
-/// and checks. The agent still reads such files, which differ only in how check states are encoded.
-/// A future format must therefore not reuse this number.
-const FORMAT_OF_FIRST_AGENTS: u32 = 2;
-/// How long a changed check status waits before it is saved to disk, so that one write can save
-/// many of them. Registrations are saved without delay.
-const STATES_WAIT: Duration = Duration::from_secs(1);
-/// The wait after a failed save.
-const RETRY: Duration = Duration::from_secs(5);
-/// The journal file is compacted once it is larger than `GROWTH_FACTOR` times its live data, plus
-/// `GROWTH_BYTES`.
-const GROWTH_FACTOR: usize = 4;
-const GROWTH_BYTES: usize = 1024 * 1024;
 
 impl Journal {
     /// Queues a line for the journal file. The write is requested once the agent has handled its
@@ -238,7 +233,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
         };
         let line = match parse(text) {
             Ok(line) => line,
-            Err(error) if has_sync_marker_after(complete_lines, line_end) => {
+            Err(error) if has_saved_marker_after(complete_lines, line_end) => {
                 return Err(damaged(error.to_string()));
             }
             Err(_) => {
@@ -298,7 +293,7 @@ fn parse_line(text: &[u8]) -> serde_json::Result<Line> {
 /// True if `body` has a valid `Line::Saved` marker at or after the offset `from`. A marker proves
 /// that all bytes before it were synced, so damage before `from` cannot come from an interrupted
 /// write.
-fn has_sync_marker_after(body: &[u8], from: usize) -> bool {
+fn has_saved_marker_after(body: &[u8], from: usize) -> bool {
     let rest = body.get(from..).unwrap_or_default();
     let mut offset = from;
     for text in rest.split_inclusive(|byte| *byte == b'\n') {
@@ -320,8 +315,7 @@ pub(crate) fn flush(state: &mut State) {
     }
     let has_registration_changes = !journal.lines.is_empty();
     if has_registration_changes {
-        // Save registrations and deregistrations at once, because API clients wait for that save.
-        // Only changes of check statuses are delayed, so that several can be saved together.
+        // API clients wait until their registrations and deregistrations are saved.
         save(state);
         return;
     }
@@ -336,9 +330,8 @@ pub(crate) fn flush(state: &mut State) {
 pub(crate) fn rewrite_now(state: &mut State) {
     if state.journal.is_on {
         state.journal.can_append = false;
-        // The file in which the agent saves its services and checks is rewritten when the timer
-        // below fires. If the agent stops before that, it writes the file only if there are unsaved
-        // changes. So add one to the count of queued changes.
+        // Count the rewrite as an unsaved change, so that the file is written even if the agent
+        // stops before the timer fires.
         state.journal.put += 1;
         state.schedule.timers.set(Timer::Persist, state.now);
     }
@@ -452,9 +445,8 @@ fn check_state_line(state: &State, id: &CheckId) -> Option<Line> {
             state.settings.wall_ms_at_zero.saturating_add(since_start)
         });
 
-    // If this check belongs to a mesh proxy, the agent may have appended a newline and a note to
-    // the output, to say what is wrong with the proxy. Cut the note off before saving, because it
-    // may be false by the time the agent restarts.
+    // A mesh proxy's check may have a note on its last line that says what is wrong with the proxy.
+    // Do not save that note, because it may be false by the time the agent restarts.
     let output = match check.row.output.rsplit_once('\n') {
         Some((without_note, _)) if check.history.had_note => without_note,
         _ => check.row.output.as_str(),

@@ -210,9 +210,8 @@ impl Connections {
             untried
         };
         let address = self.choose(&choices)?;
-        // `address` is the server that we have picked to dial next. If we are already connected to
-        // it, keep that connection and pick again later. This is right even if the server seems
-        // unhealthy, because an unhealthy server is picked only when all others have failed too.
+        // If the chosen server is the current one, keep its connection. This is right even if the
+        // server seems unhealthy, because it is then chosen only when all others have failed too.
         if self.current_server() == Some(address) {
             self.next_dial_at = self.stay_until(now);
             return None;
@@ -264,10 +263,9 @@ impl Connections {
                 self.failed.insert(address);
             }
             self.next_dial_at = now;
-            // Do not clear `leaderless_since` here, because the method `connected` reads it when
-            // the next server accepts us. If the lost server had no leader, that method doubles how
-            // long we wait for a leader before we switch servers again. The whole cluster may lack
-            // a leader, and frequent switching would not help then.
+            // `leaderless_since` stays set, so that `connected` doubles the wait for a leader on
+            // the next server. The whole cluster may lack a leader, and frequent switching would
+            // not help then.
             self.wants_other_server = false;
             return ClosedConnection::Current;
         }
@@ -284,10 +282,8 @@ impl Connections {
         let is_connected = self.current.is_some();
         let has_untried = !self.servers.is_subset(&self.failed);
         let should_try_another = self.wants_other_server && has_untried;
-        // The attempt to connect to another server has failed, but we may still have a connection
-        // to our current server. Keep using that server if nothing is wrong with it, or if every
-        // other server has failed too. Clear `failed`, so that all servers are candidates the next
-        // time that we look for another one.
+        // Stay with the current server if nothing is wrong with it, or if every other server has
+        // failed too. All servers are candidates again in the next search.
         if is_connected && !should_try_another {
             self.failed.clear();
             self.next_dial_at = self.stay_until(now);

@@ -33,9 +33,7 @@ use self::watch::{ServerState, ServerWatch};
 pub struct Ticket {
     /// The number of the request.
     number: u64,
-    /// Identifies one caller of the request. A request can have several callers, because identical
-    /// blocking queries are sent to the server only once, and each caller can stop waiting on its
-    /// own.
+    /// Identifies one of the request's callers, so that each can stop waiting on its own.
     caller: u64,
 }
 
@@ -56,7 +54,8 @@ pub struct ServerRequests<W> {
     /// Maps the encoded body of each outstanding blocking query to its key in `requests`. Callers
     /// with identical queries can thus share one request.
     blocking_queries: BTreeMap<Bytes, u64>,
-    /// The keys in `requests` of the writes that have not been answered yet.
+    /// The numbers of the unanswered writes, including those of anti-entropy. From them, the agent
+    /// tells the servers which results they need not keep.
     writes: BTreeSet<u64>,
     /// The last id that was handed out. One counter provides the ids for requests, for the callers
     /// that wait on them, and for the agent's polls of the server's status.
@@ -85,9 +84,8 @@ struct Request<W> {
     /// than one, an error from one attempt does not prove that the request had no effect, so the
     /// outcome is marked as uncertain.
     sends: u32,
-    /// How many times this request has been left without a connection. A request can be sent to
-    /// several servers at once, so a closed connection counts only if it was the last one on which
-    /// an answer could have arrived. The request fails when this count reaches `LOSSES_MAX`.
+    /// How many times this request has lost the last connection on which an answer could have
+    /// arrived. The request fails when this count reaches `LOSSES_MAX`.
     losses: u32,
     /// The time at which the request fails with a timeout.
     ///
@@ -211,9 +209,6 @@ impl<W> ServerRequests<W> {
             RequestKind::Wait => {
                 self.blocking_queries.insert(body.clone(), number);
             }
-            // Keep the numbers of all unanswered writes in `writes`, including those of
-            // anti-entropy (`Sync`). The agent uses the set to tell the servers which writes are
-            // finished, so that they need not keep those results.
             RequestKind::Write | RequestKind::Sync => {
                 self.writes.insert(number);
             }
@@ -261,7 +256,7 @@ impl<W> ServerRequests<W> {
     /// alive, even if its reply to the agent's periodic status request is queued behind large
     /// answers.
     pub fn received(&mut self, now: Duration, connection: ConnectionId) {
-        if self.connections.current() == Some(connection) {
+        if self.is_current(connection) {
             self.watch.heard(now);
         }
     }
@@ -326,14 +321,7 @@ impl<W> ServerRequests<W> {
         self.connections.set_has_leader(now, has_leader);
         if !has_leader {
             self.watch.ask_by(now + LEADERLESS_ASK_INTERVAL);
-            // The server has no leader. Fail the requests that have already waited for
-            // `server_wait`, the limit for finding a usable server. The agent switches servers when
-            // there is no leader, so a request could otherwise wait on each server in turn.
-            //
-            // Requests are sorted by deadline, not by age. A request is old enough if its deadline
-            // is at least `server_wait` earlier than that of a request that begins now.
-            let deadline_of_new_request = now + self.answer_wait();
-            self.fail_due(deadline_of_new_request - self.server_wait);
+            self.fail_older_than_server_wait(now);
         }
         self.tick(now);
     }
@@ -375,24 +363,17 @@ impl<W> ServerRequests<W> {
         self.answered(connection, number)
     }
 
-    /// Handles a server's reply that it has not carried out a request, and never will. Use
-    /// [`ServerRequests::refused`] instead if the server may have carried it out.
-    ///
-    /// If a request was sent to several servers and then fails, its callers are normally told that
-    /// the outcome is uncertain, because one of the attempts may have succeeded. A declined attempt
-    /// cannot have succeeded, so it does not make the outcome uncertain.
+    /// Handles a server's reply that it has not carried out a request, and never will. Unlike with
+    /// [`ServerRequests::refused`], this attempt does not make the request's outcome uncertain.
     pub fn declined(
         &mut self,
         connection: ConnectionId,
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
-        // When a server seems unhealthy, the agent sends the same request to a second one. `sends`
-        // counts the attempts that may have been carried out. The server on `connection` has
-        // replied that it did not carry out its attempt, so subtract that one.
-        //
-        // Do not subtract it if it was the last open attempt. `refused` then completes the request,
-        // and expects `sends` to include the final attempt.
+        // `sends` counts the attempts that may have been carried out, so subtract the declined one.
+        // The last open attempt stays counted, because `refused` then completes the request and
+        // expects `sends` to include it.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
             request.sends -= 1;
         }
@@ -517,9 +498,7 @@ impl<W> ServerRequests<W> {
                 ServerState::Suspect => self.connections.suspect(now),
                 ServerState::Gone => return self.give_up(now, connection),
             }
-            // The agent asks its server for its status from time to time, to notice if the server
-            // hangs. `watch.ask` decides whether that is due. Offer it the next unused request
-            // number, and mark that number as used only if a status request is sent.
+            // The next request number counts as used only if a status request is due and is sent.
             if let Some(number) = self.watch.ask(now, oldest_begun_at, self.last_number + 1) {
                 self.last_number = number;
                 self.effects
@@ -565,6 +544,15 @@ impl<W> ServerRequests<W> {
     fn oldest_begun_at(&self) -> Option<Duration> {
         let (earliest_deadline, _) = self.deadlines.first()?;
         Some(earliest_deadline.saturating_sub(self.answer_wait()))
+    }
+
+    /// Fails the requests that have already waited for `server_wait`, when the server has no
+    /// leader. The agent switches servers then, so a request could otherwise wait on each in turn.
+    fn fail_older_than_server_wait(&mut self, now: Duration) {
+        // Requests are sorted by deadline, not by age. A request is old enough if its deadline is
+        // at least `server_wait` earlier than that of a request that begins now.
+        let deadline_of_new_request = now + self.answer_wait();
+        self.fail_due(deadline_of_new_request - self.server_wait);
     }
 
     /// Fails the requests whose deadline is at or before `until`.

@@ -25,8 +25,7 @@ pub(super) const GONE_AFTER: Duration = Duration::from_secs(3);
 /// current one replies to status requests. If the request still gets no answer, all servers may be
 /// busy, so the wait doubles before each further switch.
 pub(super) const UNFINISHED_FIRST: Duration = Duration::from_millis(2_500);
-/// While a request stays unanswered, the agent keeps trying other servers, and doubles the wait
-/// between attempts. This is the upper limit of that wait.
+/// The upper limit of the doubling wait between server switches while a request stays unanswered.
 const UNFINISHED_LONGEST: Duration = Duration::from_secs(60);
 
 /// The apparent health of the current server.
@@ -52,9 +51,8 @@ pub(super) struct ServerWatch {
     pending: Option<StatusRequest>,
     /// The earliest time at which an unanswered request may make the agent switch servers again.
     backoff_ends_at: Duration,
-    /// While a request stays unanswered, the agent switches from one server to another, with a
-    /// growing pause between switches. This is the length of the pause that will follow the next
-    /// switch. It doubles with each switch.
+    /// The pause that will follow the next server switch for an unanswered request. It doubles with
+    /// each switch.
     next_backoff: Duration,
 }
 
@@ -185,12 +183,8 @@ impl ServerWatch {
             .switch_due(oldest_began_at)
             .is_some_and(|due| due <= now)
         {
-            // A request has been unanswered for too long, so the agent will try another server. If
-            // that one does not answer either, the agent tries a further one after a pause. The
-            // pause doubles each time, because all servers may simply be busy.
-            //
-            // If the oldest unanswered request began after the previous pause had ended, this is a
-            // new problem. In that case, start again with the shortest pause.
+            // A request that began after the previous pause had ended is a new problem, so start
+            // again with the shortest pause between server switches.
             let is_new_problem =
                 oldest_began_at.is_some_and(|began_at| began_at >= self.backoff_ends_at);
             let wait = if is_new_problem {

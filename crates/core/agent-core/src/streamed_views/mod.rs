@@ -29,23 +29,19 @@ use self::token::Token;
 use self::view::{BatchSender, Stream, TopicView};
 pub use self::view::{Confirmation, Content, SealedRows};
 
-/// The memory limit for all of a client agent's views together. A view is a local copy of some
-/// server data, such as one service's instances.
+/// The memory limit for all of a client agent's views together.
 pub const VIEWS_BYTES_MAX: usize = 64 << 20;
-/// The memory limit for one view (a client agent's local copy of a service, a key prefix or similar
-/// data). Larger data is not copied, and is read from the servers instead.
+/// The memory limit for one view. Larger data is not copied, and is read from the servers instead.
 pub const VIEW_BYTES_MAX: usize = 16 << 20;
-/// The maximum number of ACL tokens for which a client agent keeps local copies of server data.
+/// The maximum number of ACL tokens for which a client agent keeps views.
 pub const TOKENS_MAX: usize = 1024;
-/// A client agent drops its local copy of some server data if nobody has read the copy for this
-/// long. It drops no idle copies while all servers are unreachable, because it could not fetch them
-/// again.
+/// A client agent drops a view that nobody has read for this long. It drops no idle views while all
+/// servers are unreachable, because it could not fetch them again.
 pub const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
-/// When the agent's cache is full, an entry that a client has used within this time is not evicted
-/// to make room for a new one.
+/// A view that a client has used within this time is not evicted to make room for a new one.
 const BUSY_TIME: Duration = Duration::from_secs(10);
-/// If a server refuses to stream some data, or the data is too large, the agent waits this long
-/// before it tries again to keep a local copy.
+/// If a server refuses to stream a topic, or its data is too large, the agent waits this long
+/// before it tries again to keep a view of it.
 const PAUSE_TIME: Duration = Duration::from_secs(60);
 
 /// The hash of a token.
@@ -56,12 +52,11 @@ pub type TokenId = [u8; 32];
 pub enum StreamId {
     /// The stream on which a server tells the agent when this ACL token's permissions change.
     Token(TokenId),
-    /// The stream that updates one entry in the agent's cache, such as the instances of a service.
+    /// The stream that updates one view, such as the instances of a service.
     View(FeedTopic, Scope),
 }
 
-/// An action for the caller to perform on behalf of the agent's cache (`Views`). The cache does no
-/// I/O itself.
+/// An action that the owner of `Views` must perform, because `Views` does no I/O itself.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ViewEffect {
     /// Open a stream of changes from a server, using the query from [`Views::subscription`]. Reopen
@@ -72,44 +67,39 @@ pub enum ViewEffect {
     Changed(FeedTopic),
 }
 
-/// The result of `Views::find`: the agent's local copy of the requested data, and how fresh that
-/// copy is.
+/// The result of `Views::find`: the content of a view, and how fresh it is.
 #[derive(Clone, Debug)]
 pub struct Found {
     pub content: Content,
-    /// A number that changes whenever `content` does. It is unique across all entries in the
-    /// agent's cache.
+    /// A number that changes whenever `content` does. It is unique across all views.
     pub version: u64,
     /// The time since the cached `content` was last known to be up to date. It is `None` while a
     /// server is streaming every change to the agent.
     pub age: Option<Duration>,
-    /// True if a blocking query can wait on this cached data, instead of being sent to a server.
-    /// For that, the agent must be subscribed to changes of both the data and the reading token's
-    /// permissions.
+    /// True if a blocking query can wait on this view, instead of being sent to a server. That
+    /// needs both the view's stream and the reading token's stream.
     ///
-    /// This is false if an overloaded server has turned either subscription away. It stays true
-    /// while no server is reachable, because the subscriptions resume when the agent reconnects.
+    /// This is false if an overloaded server has turned either stream away. It stays true while no
+    /// server is reachable, because the streams resume when the agent reconnects.
     pub is_followed: bool,
 }
 
-/// A client agent's cache of services, nodes and keys. It also tracks which ACL tokens may read
-/// each entry.
+/// A client agent's views of services, nodes and keys, and the ACL tokens that may read them.
 #[derive(Debug, Default)]
 pub struct Views {
     tokens: SortedMap<TokenId, Token>,
     views: SortedMap<(FeedTopic, Scope), TopicView>,
-    /// The services, keys and other data that must not be cached for now, each with the time at
-    /// which the agent may try again. Data is listed here if it was too large, or if a server
-    /// refused to stream it.
+    /// The topics that were too large or that a server refused to stream, each with the time at
+    /// which the agent may try again to keep a view of it.
     paused: SortedMap<FeedTopic, Duration>,
     /// The memory that all of `views` use.
     bytes: usize,
-    /// The highest version number given out so far. Whenever an entry in `views` changes, it gets
-    /// the next number.
+    /// The highest version number given out so far. Whenever a view changes, it gets the next
+    /// number.
     last_version: u64,
-    /// A counter that increases whenever an ACL token gains or loses access to an entry in the
-    /// cache, which includes the moment when a new entry first gets data. When the counter changes,
-    /// the agent saves the cache to disk without the usual delay.
+    /// A counter that increases whenever an ACL token gains or loses access to a view, which
+    /// includes a view's first data. When it changes, the agent saves the views to disk without the
+    /// usual delay.
     grants: u64,
     effects: Vec<ViewEffect>,
 }
@@ -123,27 +113,26 @@ impl Views {
         self.bytes
     }
 
-    /// Lists what the agent keeps local copies of, such as a service or a key prefix. There is one
-    /// item for each copy.
+    /// Lists the topic of each view, such as a service or a key prefix.
     pub fn topics(&self) -> impl Iterator<Item = &FeedTopic> {
         self.views.keys().map(|(topic, _)| topic)
     }
 
-    /// True if the agent keeps no local copy of `topic` for now, because the data was too large or
-    /// a server refused to stream it.
+    /// True if the agent keeps no view of `topic` for now, because the data was too large or a
+    /// server refused to stream it.
     pub fn is_paused(&self, topic: &FeedTopic) -> bool {
         self.paused.contains_key(topic)
     }
 
-    /// Returns two counters from which the caller can tell whether this cache must be saved to disk
-    /// again. The first increases when an ACL token gains or loses access to a cache entry. The
-    /// second increases when the data in any entry changes.
+    /// Returns two counters from which the caller can tell whether the views must be saved to disk
+    /// again. The first increases when an ACL token gains or loses access to a view. The second
+    /// increases when a view's data changes.
     pub fn revisions(&self) -> (u64, u64) {
         (self.grants, self.last_version)
     }
 
-    /// Starts to keep a local copy of `topic` (such as a service or a key prefix) for `caller`, if
-    /// there is room. Call this only after a server has allowed `caller` to read that data.
+    /// Starts to keep a view of `topic` for `caller`, if there is room. Call this only after a
+    /// server has allowed `caller` to read that data.
     pub fn want(&mut self, now: Duration, topic: FeedTopic, caller: &Caller) {
         let id = caller.digest();
         let known_token = self.tokens.get(&id);
@@ -176,9 +165,8 @@ impl Views {
         }
     }
 
-    /// Returns the agent's local copy of `topic` (such as a service or a key prefix), if there is
-    /// one and the token `id` may read it.
-    /// `now` is the time since the agent started. `wall_ms` serves to check the token's expiry.
+    /// Returns the view of `topic`, if there is one and the token `id` may read it. `now` is the
+    /// time since the agent started. `wall_ms` serves to check the token's expiry.
     pub fn find(
         &mut self,
         now: Duration,
@@ -206,9 +194,9 @@ impl Views {
         })
     }
 
-    /// Lists the services of which the agent keeps a local copy. Each item has the service's
-    /// instances and the age of the copy, which is `None` while a server keeps it current. If
-    /// `reader` is given, only the copies that this token may read are listed.
+    /// Lists the views of services. Each item has the service's instances and the age of the view,
+    /// which is `None` while a server keeps it current. If `reader` is given, only the views that
+    /// this token may read are listed.
     pub fn services(
         &self,
         now: Duration,
@@ -250,16 +238,14 @@ impl Views {
         own_name: &str,
         keepers: impl Iterator<Item = &'a str>,
     ) -> Option<&SealedRows> {
-        // During a server outage, agents look up a service at a few client agents that are assigned
-        // to keep that service cached. If this agent is not assigned to `service`, it has no duty
-        // to keep its list of instances current. The list may be outdated, so do not return it.
+        // An agent that is not assigned to `service` has no duty to keep its list of instances
+        // current, so the list may be outdated.
         if !keepers::holders(service, keepers).contains(&own_name) {
             return None;
         }
         let topic = FeedTopic::Service(service.folded());
-        // The service may be cached several times, for example once for each set of ACL
-        // permissions. Those entries are adjacent in the map, and `Scope::default()` sorts before
-        // them all.
+        // A service has one view for each scope. Those views are adjacent in the map, and
+        // `Scope::default()` sorts before them all.
         let from_topic_on = self
             .views
             .iter_from(Included(&(topic.clone(), Scope::default())));
@@ -269,12 +255,12 @@ impl Views {
             .max_by_key(|sealed| sealed.recency())
     }
 
-    /// Returns the query and the ACL token with which to subscribe to a server's stream of cache
-    /// updates. Returns `None` if the stream `id` is not needed any more.
+    /// Returns the query and the ACL token with which to open the stream `id`, or `None` if the
+    /// stream is not needed any more.
     ///
-    /// Subscribing requires a token's secret, and secrets are not saved across a restart. So the
-    /// agent may have a cache entry, but no secret with which to update it. In that case, this
-    /// function also marks the entry's stream as stopped, and returns `None`.
+    /// Token secrets are not saved across a restart, so the agent may have a view but no secret
+    /// with which to update it. This function then marks the view's stream as stopped, and returns
+    /// `None`.
     pub fn subscription(&mut self, id: &StreamId) -> Option<(FeedQuery, Caller)> {
         let (topics, after, caller) = match id {
             StreamId::Token(id) => {
@@ -331,12 +317,11 @@ impl Views {
         true
     }
 
-    /// The cache is normally updated by streams, but the agent can also ask a server directly what
-    /// has changed. This function applies `batch`, the response to such a `query`, which was sent
-    /// with the ACL token `caller`.
+    /// Applies `batch`, a server's response to a one-off `query` for changes that was sent with the
+    /// ACL token `caller`.
     ///
-    /// The response also states the token's current permissions. So both the cached data and the
-    /// cached permissions are marked as up to date as of `confirmed`.
+    /// The response also states the token's scope. So both the view and the token are marked as up
+    /// to date as of `confirmed`.
     pub fn confirm(
         &mut self,
         confirmed: Confirmation,
@@ -355,9 +340,8 @@ impl Views {
             .end
             .scope
             .and_then(|scope| self.views.get(&(topic.clone(), scope)));
-        // `batch` holds only the changes after `query_start`. The cache entry may have been
-        // replaced by an older one while the query was under way. Applying `batch` to that entry
-        // would leave a gap.
+        // `batch` holds only the changes after `query_start`. If the view was replaced by an older
+        // one while the query was under way, applying `batch` would leave a gap.
         let position = view.and_then(TopicView::position);
         if position.is_none_or(|position| position.index < query_start.index) {
             return;
@@ -389,8 +373,7 @@ impl Views {
         }
     }
 
-    /// Stops serving the cached data for `topic` (such as a service or a key prefix) to `caller`.
-    /// If `topic` is `None`, this applies to all cached data.
+    /// Stops serving the view of `topic` to `caller`, or all views if `topic` is `None`.
     ///
     /// Call this when a server has denied `caller` access to the data, or to undo an earlier call
     /// to `want`.
@@ -409,9 +392,8 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Call this when a server refuses to open the stream `id`. Drops the cache entries that depend
-    /// on the stream. Their data is not cached again for `PAUSE_TIME`, so queries for it go to the
-    /// servers.
+    /// Call this when a server refuses to open the stream `id`. Drops the views that depend on the
+    /// stream. For `PAUSE_TIME`, queries for their topics go to the servers.
     pub fn refuse(&mut self, now: Duration, id: &StreamId) {
         for topic in self.topics_of(id) {
             self.pause(now, &topic);
@@ -419,9 +401,9 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Call this when a server is too busy to open the stream `id`. The cache entries that depend
-    /// on the stream are kept, but get no updates for now. Blocking queries that wait on those
-    /// entries are woken, because they would miss changes.
+    /// Call this when a server is too busy to open the stream `id`. The views that depend on the
+    /// stream are kept, but get no updates for now. Blocking queries that wait on them are woken,
+    /// because they would miss changes.
     pub fn delay(&mut self, id: &StreamId) {
         if let Some(stream) = self.stream(id) {
             stream.is_delayed = true;
@@ -440,7 +422,7 @@ impl Views {
         }
     }
 
-    /// Lists the cached services, key prefixes and other data that depend on the stream `id`.
+    /// Lists the topics whose views depend on the stream `id`.
     fn topics_of(&self, id: &StreamId) -> Vec<FeedTopic> {
         match id {
             StreamId::View(topic, _) => vec![topic.clone()],
@@ -451,17 +433,16 @@ impl Views {
         }
     }
 
-    /// Removes `topic` (such as a service or a key prefix) from the cache, because its data is too
-    /// large or a server has refused to stream it. An immediate retry would probably fail in the
-    /// same way, so the topic is not cached again for `PAUSE_TIME`.
+    /// Removes the views of a topic that is too large, or that a server has refused to stream. An
+    /// immediate retry would probably fail in the same way, so the topic gets no view for
+    /// `PAUSE_TIME`.
     fn pause(&mut self, now: Duration, topic: &FeedTopic) {
         self.paused.insert(topic.clone(), now + PAUSE_TIME);
         self.remove_topic(topic);
     }
 
-    /// Removes the cache entries and ACL tokens that nobody has used for `IDLE_MAX`. Data that was
-    /// too large or was refused by a server is not cached for a while, and this function also ends
-    /// those pauses when they are over.
+    /// Removes the views and ACL tokens that nobody has used for `IDLE_MAX`, and ends the pauses of
+    /// topics that are over.
     ///
     /// Call this periodically, but not during an outage, when removed data could not be fetched
     /// again.
@@ -481,24 +462,21 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Returns the parts of the cache that may be written to disk, so that they survive a restart.
+    /// Returns the views in the form in which they are written to disk, each with its age.
     ///
-    /// Each entry is saved with its age, which says how stale it is. An entry that a server is
-    /// keeping up to date is only as fresh as that server's last message, so pass the age of that
-    /// message as `live_age`. `wall_ms` is the current time, from which `restore` later works out
-    /// how long the agent was down.
+    /// `live_age` is the age of the server's last message, and so of the views that it keeps up to
+    /// date. `wall_ms` is the current time, from which `restore` later works out how long the agent
+    /// was down.
     pub fn save(&self, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
         saved::save(self, now, wall_ms, live_age)
     }
 
-    /// Restores the local copies of server data that the agent saved before a restart, except those
-    /// older than `age_max`.
+    /// Restores the views that the agent saved before a restart, except those older than `age_max`.
     pub fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
         saved::restore(saved, wall_ms, age_max)
     }
 
-    /// Starts to cache `topic` (such as a service) for the cluster and the ACL permissions in
-    /// `scope`. Creates the cache entry and requests its stream of updates, unless that was already
+    /// Creates the view of `topic` for `scope` and requests its stream, unless that was already
     /// done.
     fn start_view(&mut self, now: Duration, topic: FeedTopic, scope: Scope) {
         let view = self.views.entry((topic.clone(), scope)).or_insert_with(|| {
@@ -514,32 +492,25 @@ impl Views {
         }
     }
 
-    /// Records the *scope* that a server has reported in `batch` for the ACL token `caller`. A
-    /// scope consists of the token's permissions and the cluster's id, which changes if the servers
-    /// are replaced by a new cluster. Data is cached separately for each scope, so a token with a
-    /// new scope reads different cache entries from then on.
+    /// Records the scope that a server has reported in `batch` for the ACL token `caller`. A token
+    /// with a new scope reads different views from then on.
     ///
-    /// Returns the state of the agent's subscription to that token's permissions, so that the
-    /// calling function can mark the permissions as up to date.
+    /// Returns the token's stream, so that the calling function can mark it as up to date.
     fn set_scope(&mut self, now: Duration, caller: &Caller, batch: &Batch) -> Option<&mut Stream> {
         let id = caller.digest();
         let scope = batch.end.scope?;
         let token = self.tokens.get_mut(&id)?;
         let old_scope = token.scope();
-        // Servers send the agent updates about each ACL token's permissions, and `batch` is one of
-        // those updates. It is outdated if its index is lower than that of the previous update for
-        // the same token.
-        //
-        // There are two exceptions, in which the indexes cannot be compared. A different `epoch`
-        // means that an election, a restore or a recovery has happened in between. `rewinds` is
-        // true if the server did not recognize our previous position, and has sent a fresh snapshot
-        // instead.
+        // A batch is outdated if its index is lower than that of the token's previous batch.
+        // Indexes cannot be compared across an `epoch` (an election, a restore or a recovery), or
+        // if the batch `rewinds`: the server did not recognize our position, and has sent a fresh
+        // snapshot.
         let is_outdated_batch = token.position.is_some_and(|current| {
             let is_same_epoch = batch.end.epoch == current.epoch;
             is_same_epoch && batch.end.index < current.index && !batch.rewinds(current)
         });
-        // If this update comes from a different cluster than the previous update, their indexes
-        // cannot be compared. So accept the update even if its index is lower.
+        // Indexes from different clusters cannot be compared, so accept another cluster's batch
+        // even if its index is lower.
         let is_other_cluster = old_scope.is_none_or(|old| old.cluster != scope.cluster);
         if !is_outdated_batch || is_other_cluster {
             token.position = Some(batch.end);
@@ -555,12 +526,10 @@ impl Views {
         self.tokens.get_mut(&id).map(|token| &mut token.stream)
     }
 
-    /// Applies a server's `batch` of changes to the cache entry for `topic`, such as a service.
-    /// `at` is the server's position in the Raft log. Drops the cache entry if it has grown too
-    /// large.
+    /// Applies a server's `batch` of changes to the view of `topic`, and drops the view if it has
+    /// grown too large. `at` is the server's position in the Raft log.
     ///
-    /// If the entry still exists, returns the state of its subscription to updates, so that the
-    /// caller can mark the entry as up to date.
+    /// If the view still exists, returns its stream, so that the caller can mark it as up to date.
     fn apply(
         &mut self,
         now: Duration,
@@ -598,9 +567,8 @@ impl Views {
         self.views.get_mut(&key).map(|view| &mut view.stream)
     }
 
-    /// Evicts the least recently read local copies of server data until there is memory for a new
-    /// one. Returns false if that is impossible, because all remaining copies were read within
-    /// `BUSY_TIME`.
+    /// Evicts the least recently read views until there is memory for a new one. Returns false if
+    /// that is impossible, because all remaining views were read within `BUSY_TIME`.
     fn make_room(&mut self, now: Duration) -> bool {
         let empty_view_bytes = TopicView::default().bytes();
         while self.bytes > VIEWS_BYTES_MAX - empty_view_bytes {
@@ -623,8 +591,7 @@ impl Views {
         true
     }
 
-    /// Removes `topic` (such as a service or a key prefix) from the cache, together with every
-    /// token's access to it.
+    /// Removes the views of `topic`, together with every token's access to them.
     fn remove_topic(&mut self, topic: &FeedTopic) {
         let mut scopes = Vec::new();
         for token in self.tokens.values_mut() {
@@ -638,9 +605,8 @@ impl Views {
         }
     }
 
-    /// Drops a cache entry unless some ACL token still needs it. Call this whenever a token has
-    /// lost access to the entry, or has not read it for a while. The entry is identified by `topic`
-    /// (such as a service) and `scope` (a cluster and a set of permissions).
+    /// Drops the view of `topic` for `scope` unless some ACL token still needs it. Call this
+    /// whenever a token has lost access to the view, or has not read it for a while.
     fn release_view(&mut self, topic: FeedTopic, scope: Option<Scope>) {
         self.grants += 1;
         self.effects.push(ViewEffect::Changed(topic.clone()));

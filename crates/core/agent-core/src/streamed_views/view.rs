@@ -59,9 +59,8 @@ pub struct SealedRows {
     /// The data that a server has signed, so that other agents can verify `rows`. It holds a hash
     /// of the rows, their blocking-query index, and a time at which they were known to be current.
     pub seal: Seal,
-    /// A server's signature over the field `seal`, which contains a hash of the service instances
-    /// in `rows`. During a server outage, this agent passes the instances on to other agents. The
-    /// signature lets those agents verify that the instances came from a server.
+    /// A server's signature over `seal`. It lets other agents verify that `rows` came from a
+    /// server.
     pub signature: Bytes,
     pub rows: TopicRows,
 }
@@ -99,9 +98,8 @@ impl SealedRows {
 pub struct Confirmation {
     /// When the server confirmed the data, measured from the start of the agent.
     pub at: Duration,
-    /// At the time `at`, a server confirmed that the agent's cached data matched its own. That
-    /// server may itself have lagged behind the Raft leader by this much, so the cached data may
-    /// already have been stale by the same amount.
+    /// How far the confirming server may itself have lagged behind the Raft leader. The cached data
+    /// may already have been this stale at the time `at`.
     pub age: Duration,
 }
 
@@ -158,9 +156,7 @@ impl Stream {
 pub(super) struct TopicView {
     /// The cached data, or `None` until a server has sent the first full snapshot of it.
     pub content: Option<Content>,
-    /// If this cache entry is for a service, this is the newest list of its instances that a server
-    /// has signed. The agent gives the list to other agents during a server outage, and the
-    /// signature lets them verify it.
+    /// For a view of a service, the newest list of its instances that a server has signed.
     pub sealed: Option<SealedRows>,
     pub stream: Stream,
     /// A number that changes whenever the cached data does. No two `TopicView`s with data have the
@@ -199,20 +195,12 @@ impl TopicView {
     /// the two.
     pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
-            // `batch` is an update from a server, and is normally ignored unless its index is
-            // higher than that of our cached data. But if the servers may have lost writes, for
-            // example in a restore, `batch.rewinds` is true, and the cache must accept the older
-            // index.
-            //
-            // Allow this only for an update from the long-lived stream. A response to a one-off
-            // request may simply have arrived late. Accepting it would undo newer changes, which
-            // the server never sends again.
+            // An older batch is accepted only if it rewinds, because the servers may have lost
+            // writes, and only from the stream. A response to a one-off request may simply be late,
+            // and would undo newer changes that the server never sends again.
             let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
             if is_rewind {
-                // The servers may have lost writes, for example in a restore, so `batch` holds a
-                // snapshot that replaces the cached data. `self.sealed` is a signed list of a
-                // service's instances, which this agent gives to other agents during an outage.
-                // Discard that list too, because it may include the lost writes.
+                // The signed list of instances may include the writes that the servers have lost.
                 self.sealed = None;
             } else if batch.end.index <= position.index {
                 return false;
@@ -257,10 +245,6 @@ impl TopicView {
     /// Does nothing if the cached instances would fail that verification, because they are from
     /// another index or because ACLs have hidden some of them.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        // Keep our cached instances together with `seal`, so that other agents can verify them
-        // during an outage. `seal` holds a server's hash of all the service's instances at
-        // `seal.index`. Our instances match that hash only if they are at the same index, and ACLs
-        // have hidden none of them.
         let unfiltered_index = TopicIndex {
             index: seal.index,
             is_filtered: false,
