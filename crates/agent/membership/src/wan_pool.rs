@@ -3,6 +3,9 @@
 //!
 //! The servers of one datacenter join each other here too. So a join with any server of another
 //! datacenter connects all.
+//!
+//! `WanPool::open` starts the pool, and recalls the servers that were saved on disk. After that,
+//! `keep_joining` runs the background work: it joins servers, and saves them for the next start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -151,11 +154,11 @@ impl WanPool {
         datacenter: &'a str,
         lan: &'a LanPool,
     ) -> LocalBoxFuture<'a, ()> {
-        Box::pin(self.join_and_follow(config, datacenter, lan))
+        Box::pin(self.run_background_work(config, datacenter, lan))
     }
 
     /// Runs all background work of the pool concurrently.
-    async fn join_and_follow(&self, config: &JoinConfig, datacenter: &str, lan: &LanPool) {
+    async fn run_background_work(&self, config: &JoinConfig, datacenter: &str, lan: &LanPool) {
         let Some(gossip) = &self.gossip else {
             return pending().await;
         };
@@ -165,7 +168,7 @@ impl WanPool {
             self.rejoin_after_restart(gossip, datacenter, config.retry_interval_wan),
             self.record_servers(gossip, datacenter),
             removed_datacenters::follow(gossip, self.data_dir.clone(), &self.removed),
-            warn_of_primaries(gossip)
+            warn_of_several_primaries(gossip)
         );
     }
 
@@ -331,19 +334,19 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
     tags
 }
 
+fn is_alive(member: &Member) -> bool {
+    member.status == MemberStatus::Alive
+}
+
 /// Whether the pool contains a living server of a datacenter other than `datacenter`.
 fn has_other_datacenter(members: &Members, datacenter: &str) -> bool {
-    let mut living = members
-        .values()
-        .filter(|member| member.status == MemberStatus::Alive);
+    let mut living = members.values().filter(|member| is_alive(member));
     living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
 }
 
 /// Collects the distinct values that living members have for `tag`.
 fn tag_values(members: &Members, tag: &str) -> BTreeSet<String> {
-    let living = members
-        .values()
-        .filter(|member| member.status == MemberStatus::Alive);
+    let living = members.values().filter(|member| is_alive(member));
     living
         .filter_map(|member| member.tags.get(tag).map(String::from))
         .collect()
@@ -354,7 +357,7 @@ fn tag_values(members: &Members, tag: &str) -> BTreeSet<String> {
 ///
 /// Servers disagree briefly while `tribune operator promote` changes the primary, so the check is
 /// delayed if any server announces such a change.
-async fn warn_of_primaries(gossip: &Gossip) {
+async fn warn_of_several_primaries(gossip: &Gossip) {
     let mut members = gossip.watch();
     let mut previous = BTreeSet::new();
     while members.changed().await.is_ok() {
@@ -377,14 +380,14 @@ async fn warn_of_primaries(gossip: &Gossip) {
 
 /// Returns the WAN addresses of the servers that are alive in the LAN pool but not in the WAN pool.
 fn missing_from_wan(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
-    let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
     let wan_names: SortedSet<&str> = wan
         .iter()
-        .filter(is_alive)
+        .filter(|member| is_alive(member))
         .map(|member| &*member.name)
         .collect();
-    let servers = lan.iter().filter(is_alive);
-    let servers = servers.filter(|member| is_server(member));
+    let servers = lan
+        .iter()
+        .filter(|member| is_alive(member) && is_server(member));
     let missing = servers.filter_map(|member| {
         let name = format!("{}.{}", member.name, member.tags.get("dc")?);
         let port = member.tags.get("wan_join_port")?.parse().ok()?;

@@ -1,4 +1,8 @@
 //! The handle for all work of an agent in the mesh, and its requests to the servers.
+//!
+//! `MeshControl` sends calls and reads to the servers, and caches their mesh settings. It also
+//! makes the tasks that wait for a change: mesh data is watched with blocking queries, while tokens
+//! and permissions are polled.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,8 +27,7 @@ use crate::roster::SharedRoster;
 
 /// How long the agent caches the mesh settings that it has fetched from a server (`ServerStatus`).
 const STATUS_AGE_MAX: Duration = Duration::from_secs(5);
-/// How long to wait when asking a server for its mesh settings (`ServerStatus`), if an expired
-/// answer is cached. After this time, the cached answer is used.
+/// How long to wait for a server's mesh settings before falling back on expired ones in the cache.
 const STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
 /// The timeout of the blocking queries for mesh data, after which the data is read again. Some
 /// changes wake no blocking query, such as a new default intention policy on the servers. They are
@@ -32,18 +35,14 @@ const STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
 pub(crate) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause after a failed read, and the interval at which tokens are polled for changes.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// While a proxy's ACL token lacks a permission that the proxy needs, the agent polls the servers
-/// at this interval to see whether it has been granted. Polling is necessary because a change of
-/// permissions wakes no blocking query.
+/// How often the agent asks the servers whether a proxy's ACL token has been granted a permission
+/// that it lacked. A change of permissions wakes no blocking query.
 pub(crate) const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
-/// How long the agent waits for a server to send the current permissions of an ACL token. If no
-/// server answers in time, the agent goes on with the permissions that it has cached for that
-/// token.
+/// How long to wait for a server to send an ACL token's permissions before using the cached ones.
 const PERMISSIONS_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The result of waiting for mesh data to change. It is `Some` if a blocking query has delivered
-/// the new data. It is `None` if the wait ended without data, for example on a timer, so that the
-/// caller must fetch the data itself.
+/// The new mesh data that a blocking query has delivered. `None` means that the wait ended without
+/// data, for example on a timer, so the caller must fetch the data itself.
 pub(crate) type NextAnswer = Option<Arc<SharedAnswer>>;
 
 /// The handle for an agent's work in the service mesh. It is cheap to clone.
@@ -275,8 +274,7 @@ impl MeshControl {
     pub(crate) fn permissions_change(&self, caller: Caller, before: Permissions) -> Task {
         let control = self.clone();
         boxed(async move {
-            // The caller has `Permissions::All` when ACLs are disabled. These permissions do not
-            // depend on any token and so cannot change, which means that this task never completes.
+            // `Permissions::All` means that ACLs are disabled, so the permissions cannot change.
             if before == Permissions::All {
                 return std::future::pending().await;
             }

@@ -1,5 +1,12 @@
 //! Reads the instances that a proxy calls, in this datacenter or another one. For sidecars and
 //! gateways it also reads the service behind them, whose health decides who gets calls.
+//!
+//! `read` picks the datacenter (`Origin`), asks its catalog or runs a prepared query there, and
+//! returns the result with a task that completes when the next read is due.
+//!
+//! A client agent that restarts normally leaves the cluster, which removes its node and instances
+//! from the catalog, although the instances keep running. So when a service has no healthy instance
+//! left, the result lists its *departed nodes*, whose instances the proxy keeps using for a while.
 
 use std::future::pending;
 use std::time::Duration;
@@ -27,17 +34,13 @@ use crate::{ControlError, MeshControl};
 
 /// A prepared query is run again after this time.
 const QUERY_INTERVAL: Duration = Duration::from_secs(5);
-/// After an update, the next read waits this many times as long as the update took to compute, but
-/// at most for a second. This limits the CPU time that a large, busy service costs.
+/// After an update, the next read waits this many times as long as the update took to compute. This
+/// limits the CPU time that a large, busy service costs.
 const PAUSE_FACTOR: u32 = 20;
+/// The upper limit of the pause between an update and the next read.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of nodes to look up in the catalog when a service loses its last healthy
-/// instance.
-///
-/// When a client agent is restarted, it normally leaves the cluster, which removes its node and its
-/// service instances from the catalog. The instances keep running, though. So we look up the nodes
-/// of the vanished instances. If a whole node is missing, proxies may keep using its instances for
-/// a while. Checking a few nodes is enough, because one usable instance keeps the service
-/// reachable.
+/// instance. A few are enough, because one usable instance keeps the service reachable.
 const LOOKUPS_MAX: usize = 16;
 
 /// The result of looking up a service or running a prepared query.
@@ -45,14 +48,13 @@ struct Found {
     service: String,
     /// The instances, sidecars or gateways that the proxy connects to.
     endpoints: Vec<Instance>,
-    /// If `endpoints` contains sidecars or gateways, this describes the instances of the service
-    /// that they forward to. It is `None` if no endpoint is a proxy.
+    /// The instances of the service that the sidecars or gateways in `endpoints` forward to. `None`
+    /// if no endpoint is a proxy.
     behind_proxies: Option<ServiceBehindProxies>,
     /// True if instances exist, but the token may not read any of them.
     is_hidden: bool,
-    /// If the service has no healthy instance left, this lists the nodes that recently ran one and
-    /// are missing from the catalog. Their agents may only be restarting, so the proxy keeps using
-    /// the instances on those nodes for a while.
+    /// The nodes that recently ran an instance and are now missing from the catalog. They are
+    /// looked up only if the service has no healthy instance left.
     departed_nodes: Vec<String>,
     /// Completes when the instances should be read again.
     change: Task,
@@ -76,10 +78,8 @@ struct Origin {
 
 /// Reads the instances of the service or prepared query that `source` names.
 ///
-/// `earlier_nodes` remembers between calls which nodes ran the instances, up to `LOOKUPS_MAX` of
-/// them. If no healthy instance is left, the result says which of those nodes have left the
-/// cluster. Their agents may only be restarting, so the proxy keeps using their instances for a
-/// while.
+/// `earlier_nodes` remembers between calls which nodes ran the instances, so that a later call can
+/// tell which of them have left the catalog.
 pub(crate) async fn read(
     control: &MeshControl,
     caller: &Caller,
@@ -88,8 +88,8 @@ pub(crate) async fn read(
 ) -> Result<Watched, ControlError> {
     let origin = Origin::of(control, caller, &source.datacenter).await?;
     let found = match source.kind {
-        SourceKind::PreparedQuery => origin.execute(source, control, caller).await?,
-        _ => origin.list(source, earlier_nodes).await?,
+        SourceKind::PreparedQuery => origin.run_prepared_query(source, control, caller).await?,
+        _ => origin.find_in_catalog(source, earlier_nodes).await?,
     };
     let Found {
         service,
@@ -103,7 +103,7 @@ pub(crate) async fn read(
     let began = Instant::now();
     let Endpoints { rows, rank } = Endpoints::new(&endpoints, behind_proxies, source.only_passing);
     let rows_json = shared::health_rows_to_json(&rows).map_err(ControlError::failed)?;
-    let pause = (began.elapsed() * PAUSE_FACTOR).min(Duration::from_secs(1));
+    let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
     *earlier_nodes = endpoints
         .iter()
         .take(LOOKUPS_MAX)
@@ -138,6 +138,7 @@ pub(crate) async fn read(
 }
 
 impl Origin {
+    /// Prepares reads from `datacenter`. An empty name stands for the agent's own datacenter.
     async fn of(
         control: &MeshControl,
         caller: &Caller,
@@ -198,7 +199,7 @@ impl Origin {
     }
 
     /// Reads the instances of the service that `source` names from the catalog.
-    async fn list(
+    async fn find_in_catalog(
         &self,
         source: &Source,
         earlier_nodes: &[NodeName],
@@ -218,7 +219,7 @@ impl Origin {
         let is_hidden = rows.is_empty() && rows.shared().answer().is_filtered;
         let mut departed_nodes = Vec::new();
         if !is_hidden && rows.iter().all(Instance::is_failing) {
-            departed_nodes = self.missing_nodes(earlier_nodes).await;
+            departed_nodes = self.departed_nodes(earlier_nodes).await;
         }
         let mut behind_proxies = None;
         if is_mesh && has_proxies(&rows) {
@@ -278,31 +279,30 @@ impl Origin {
     }
 
     /// Returns the given nodes that the catalog no longer has.
-    async fn missing_nodes(&self, nodes: &[NodeName]) -> Vec<String> {
-        let mut missing = Vec::new();
+    async fn departed_nodes(&self, nodes: &[NodeName]) -> Vec<String> {
+        let mut departed = Vec::new();
         for node in nodes {
             let row = self
                 .control
                 .read(&self.caller, query::node(node.clone()))
                 .await;
             if row.is_ok_and(|row| row.is_none()) {
-                missing.push(node.to_string());
+                departed.push(node.to_string());
             }
         }
-        missing
+        departed
     }
 
     /// Runs the prepared query that `source` names, and returns the instances that it finds.
     ///
-    /// If those instances are sidecars or gateways, a second read fetches the service that they
-    /// forward to, because its health decides which of them get calls. If the prepared query has
-    /// failed over, that read must go to another datacenter. The connection to it is derived from
-    /// `home`, which talks to this agent's own datacenter, and from the ACL token `caller`.
-    async fn execute(
+    /// The query may fail over to another datacenter. To read the service behind its sidecars or
+    /// gateways there, this needs `home` and `home_caller`: the handle and the ACL token for the
+    /// agent's own datacenter.
+    async fn run_prepared_query(
         &self,
         source: &Source,
         home: &MeshControl,
-        caller: &Caller,
+        home_caller: &Caller,
     ) -> Result<Found, ControlError> {
         let settings = &self.control.settings;
         let request = Execute {
@@ -331,7 +331,7 @@ impl Origin {
             return Err(ClusterError::UnknownRequest.into());
         };
         let (execution, _) = result.map_err(ControlError::failed)?;
-        let behind_proxies = service_of_query(home, caller, &execution).await;
+        let behind_proxies = service_of_query(home, home_caller, &execution).await;
         Ok(Found {
             service: execution.service,
             endpoints: execution.instances,
@@ -352,19 +352,21 @@ impl Origin {
 async fn service_of_query(
     control: &MeshControl,
     caller: &Caller,
-    found: &Execution,
+    execution: &Execution,
 ) -> Option<ServiceBehindProxies> {
-    if !has_proxies(&found.instances) {
+    if !has_proxies(&execution.instances) {
         return None;
     }
-    let origin = Origin::of(control, caller, &found.datacenter).await.ok()?;
-    let Listing { rows, .. } = origin.ask_for_service(&found.service).await.ok()?;
+    let origin = Origin::of(control, caller, &execution.datacenter)
+        .await
+        .ok()?;
+    let Listing { rows, .. } = origin.ask_for_service(&execution.service).await.ok()?;
     let is_filtered = rows.shared().answer().is_filtered;
     if is_filtered {
         return None;
     }
-    let subset = None;
-    ServiceBehindProxies::new(&rows, is_filtered, subset)
+    let filter = None;
+    ServiceBehindProxies::new(&rows, is_filtered, filter)
 }
 
 /// Returns a task that completes as soon as either task does.

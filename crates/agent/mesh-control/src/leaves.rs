@@ -37,9 +37,8 @@ const LEAVES_MAX: usize = 8192;
 /// The certificate that a service should use now, and the CA roots that it should trust.
 pub struct CurrentLeaf {
     pub leaf: Arc<Leaf>,
-    /// True if the call that returned this struct has replaced the service's certificate. The new
-    /// certificate is normally freshly signed. It may also be one that the agent received earlier
-    /// and held back, because its validity period had not begun yet.
+    /// True if this call has replaced the service's certificate, with a freshly signed one or with
+    /// one that was held back until it became valid.
     pub is_new: bool,
     pub trust: Trust,
     /// Completes when the leaf certificate or the CA roots may have changed.
@@ -56,22 +55,21 @@ pub struct Leaf {
     /// When the certificate can be used. Unlike the dates in `info`, this starts no earlier than
     /// the validity of the intermediate signer.
     validity: Validity,
-    /// The CA roots at the time of signing. `signed_at` is the Raft index of that moment.
+    /// The CA roots at the time of signing.
     signed_under: Trust,
+    /// The Raft index at the time of signing.
     signed_at: Index,
 }
 
 #[derive(Default)]
-pub(crate) struct Leaves(Mutex<Cache<LeafKey, Arc<Slot>, LEAVES_MAX>>);
+pub(crate) struct Leaves(Mutex<Cache<CacheKey, Arc<Slot>, LEAVES_MAX>>);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct LeafKey {
+struct CacheKey {
     service: String,
     host_names: Vec<String>,
-    /// A hash of the caller's ACL token. It is set only if ACLs are disabled in this agent's
-    /// configuration. The servers have their own configuration, and may still enforce ACLs. So each
-    /// token gets its own cache entry, and cannot obtain a certificate that was signed for another
-    /// token.
+    /// A hash of the caller's ACL token, set only if ACLs are disabled on this agent. The servers
+    /// may still enforce ACLs, so one token must not get a certificate that was signed for another.
     token_digest: Option<[u8; 32]>,
 }
 
@@ -102,12 +100,12 @@ pub fn current<'a>(
         permissions.require(Resource::Service.write(service))?;
         let are_acls_off = permissions == Permissions::All;
         let token_digest = are_acls_off.then(|| caller.digest());
-        let key = LeafKey {
+        let cache_key = CacheKey {
             service: service.to_owned(),
             host_names: host_names.to_vec(),
             token_digest,
         };
-        let slot = control.memory.leaves.slot(&key);
+        let slot = control.memory.leaves.slot(&cache_key);
         let roots = control.read(&Caller::Anonymous, query::trust()).await?;
 
         let mut renewal = slot.renewal.lock().await;
@@ -117,7 +115,7 @@ pub fn current<'a>(
         }
         let (leaf, is_new) = match old {
             Some(old) if !renewal.is_due(wall_ms()) => (old, false),
-            old => match sign(control, caller, &key, &slot).await {
+            old => match sign(control, caller, &cache_key, &slot).await {
                 Ok(leaf) => {
                     schedule_next_renewal(&mut renewal, service, &leaf);
                     (leaf, true)
@@ -156,12 +154,9 @@ async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, 
             .roots
             .iter()
             .any(|root| root.id == active_root_id(&leaf.signed_under));
-        // After a rotation of the CA root, each agent renews its certificates at a random time
-        // within `spread_ms`, so that the servers do not get all signing requests at once.
-        //
-        // If the root that signed `leaf` is not trusted any more, peers reject `leaf`, so renew it
-        // at once. The length of the delay is a setting of the servers, and defaults to 0 here if
-        // it cannot be fetched.
+        // Renew at a random time within `spread_ms`, so that the servers do not get all signing
+        // requests at once. Do not delay if peers already reject the certificate, or if the
+        // servers' setting cannot be fetched.
         let spread_ms = match control.server_status().await {
             Ok(status) if is_trusted => whole_ms(status.rotation_spread),
             _ => 0,
@@ -218,17 +213,13 @@ fn keep_old_leaf(
 async fn sign(
     control: &MeshControl,
     caller: &Caller,
-    LeafKey {
-        service,
-        host_names,
-        ..
-    }: &LeafKey,
+    cache_key: &CacheKey,
     slot: &Slot,
 ) -> Result<Arc<Leaf>, ControlError> {
-    let (key, signing_request) = built_in::new_key().map_err(ControlError::failed)?;
+    let (private_key, signing_request) = built_in::new_key().map_err(ControlError::failed)?;
     let request = LeafRequest {
-        service: service.clone(),
-        host_names: host_names.clone(),
+        service: cache_key.service.clone(),
+        host_names: cache_key.host_names.clone(),
         signing_request,
     };
     let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
@@ -244,7 +235,7 @@ async fn sign(
         chain: pem + &trust.chain.concat(),
         // Hand out the key as an `EC PRIVATE KEY` (SEC 1). If the conversion fails, the key stays
         // in its PKCS #8 form.
-        key: Secret::new(keys::sec1(&key).unwrap_or(key)),
+        key: Secret::new(keys::sec1(&private_key).unwrap_or(private_key)),
         index: leaf_index,
         signed_under: trust,
         signed_at: index,
@@ -299,8 +290,7 @@ pub async fn await_signature<F: Future<Output = Result<MeshOutcome, ControlError
 ) -> Result<Signature, ControlError> {
     let began = Instant::now();
     while began.elapsed() < BUSY_TIME_MAX {
-        // The server either signs the certificate, or answers `NotNow` because it has reached its
-        // limit on the rate of signing. After `NotNow`, pause and try again.
+        // A server that has reached its limit on the rate of signing answers `NotNow` instead.
         if let MeshOutcome::Signed { pem, trust, index } = request().await? {
             return Ok(Signature { pem, trust, index });
         }
@@ -340,14 +330,11 @@ impl Slot {
     /// Stores the certificate that the service should use from now on, and returns it. Normally
     /// this is `new`, which a server has just signed.
     ///
-    /// If this machine's clock is behind, `new` seems not to be valid yet.
-    /// [`EarlyCertificate::choose`] then sets it aside, and a later call to this method adopts it
-    /// once it has become valid. Until then, this method fails, so that the service keeps its old
-    /// certificate. But a service that has no usable certificate gets `new` at once, because that
-    /// is better than none.
+    /// If `new` is not valid yet by this machine's clock, it is set aside for a later call, and
+    /// this call fails so that the old certificate stays. A service without a usable certificate
+    /// gets `new` at once, because that is better than none.
     ///
-    /// This method also fails instead of storing an expired certificate, because the agent must
-    /// never hand one out.
+    /// Also fails if the certificate has expired, because the agent must not hand such a one out.
     fn adopt(&self, new: Arc<Leaf>) -> Result<Arc<Leaf>, WrongDate> {
         let has_certificate = self
             .leaf
@@ -368,15 +355,14 @@ impl Slot {
 impl Leaves {
     /// Returns the cache entry that holds the certificate for `key`. Creates an empty entry if
     /// there is none.
-    fn slot(&self, key: &LeafKey) -> Arc<Slot> {
+    fn slot(&self, key: &CacheKey) -> Arc<Slot> {
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(slot) = cache.find(key, |slot| Some(slot.clone())) {
             return slot;
         }
         let slot = Arc::<Slot>::default();
-        // The cache of certificates has a limited capacity. A certificate with many host names,
-        // such as a gateway's, takes much more memory than others. So each KiB of host names counts
-        // as one more entry towards that capacity.
+        // Each KiB of host names counts as one more entry of the cache, because a certificate with
+        // many names, such as a gateway's, takes much more memory than others.
         let host_bytes: usize = key.host_names.iter().map(String::len).sum();
         let weight = 1 + host_bytes / 1024;
         cache.insert(key.clone(), slot.clone(), weight);

@@ -2,9 +2,9 @@
 //! were.
 //!
 //! The task of each proxy's connection changes the roster under a lock, and wakes one background
-//! task. That task works in rounds. In each, it drops the proxies that are gone, reports the ports
-//! and configuration errors of the others to the agent's own services, and saves the list to a
-//! file.
+//! task, which `restore` returns. That task works in rounds. In each, it drops the proxies that are
+//! gone, publishes the ports and faults (configuration errors) of the others to `Local`, which
+//! manages the agent's services and checks, and saves the roster to a file.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,35 +30,27 @@ use tribune_ordering::CollectOrdered as _;
 use crate::{MeshControl, MeshMemory};
 
 const FILE_NAME: &str = "proxies.json";
-/// The size limit of `proxies.json`, in which the agent saves its list of current and recently
-/// connected proxies. It is enough for the maximum number of proxies, with registrations of several
-/// kilobytes each.
+/// The size limit of the saved list of proxies. It is enough for the maximum number of proxies,
+/// with registrations of several kilobytes each.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// After the list of connected proxies changes, the agent waits this long before it saves the list
-/// and updates the proxies' ports and health checks. Further changes are then handled in the same
-/// batch.
+/// How long the background task waits after a change to the proxies, so that it handles further
+/// changes in the same batch.
 const BATCH_TIME: Duration = Duration::from_millis(200);
 /// How often the list of proxies is checked while a timeout is pending, for example while a
 /// disconnected proxy is expected to reconnect.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
-/// A background task goes through the agent's list of mesh proxies, for example to remove those
-/// that have disconnected and not come back. This is how often it does so while nothing changes and
-/// no entry is about to expire.
+/// How often the list of proxies is checked while nothing changes and no timeout is pending.
 const LONG_PAUSE: Duration = Duration::from_secs(600);
 const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct SharedRoster {
     roster: Mutex<Roster>,
-    /// Wakes the background task that saves the list of proxies to disk and reports their ports and
-    /// configuration errors. It is notified whenever any of this data may have changed.
+    /// Makes the background task start a round, in which it publishes and saves the proxies' state.
     changed: Notify,
-    /// Notified when a configuration is sent to a proxy, or a proxy acknowledges one. Either event
-    /// can change the next time at which an acknowledgment is overdue.
-    ///
-    /// The background task then only recomputes how long to sleep (see `await_next_round`).
-    /// Notifying `changed` instead would make it examine every proxy, which costs more.
-    plans_changed: Notify,
+    /// Makes the background task only recompute how long to sleep, which is cheaper than examining
+    /// every proxy. Notified when a proxy is sent a configuration or acknowledges one.
+    deadline_moved: Notify,
     /// The proxies' ports and configuration errors, as last sent to the task that manages this
     /// agent's services and checks. The lock is held while sending, which keeps the updates in
     /// order.
@@ -78,7 +70,7 @@ impl SharedRoster {
     /// tell when a proxy's certificate expires.
     fn lock(&self) -> MutexGuard<'_, Roster> {
         let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
-        roster.set_calendar(calendar());
+        roster.set_calendar(wall_clock_offset());
         roster
     }
 
@@ -92,15 +84,12 @@ impl SharedRoster {
         if has_changed {
             self.changed.notify_one();
         } else {
-            self.plans_changed.notify_one();
+            self.deadline_moved.notify_one();
         }
     }
 
-    /// Records a heartbeat from a proxy. `version` is the version number of the configuration that
-    /// the proxy runs.
-    ///
-    /// No proxy id is needed. The agent numbers each proxy's configurations from a different random
-    /// starting point, so a version number belongs to only one proxy.
+    /// Records a heartbeat from the proxy that runs the configuration with this version. As in
+    /// `confirm`, the version identifies the proxy.
     pub fn note_alive(&self, version: u64) {
         let has_changed = self.lock().note_alive(version, now_s());
         if has_changed {
@@ -119,9 +108,7 @@ impl SharedRoster {
         self.lock().authorized(now_s())
     }
 
-    /// Sends the ports and configuration errors of all proxies to `local`, the task that manages
-    /// this agent's services and checks. Does nothing if they have not changed since they were last
-    /// sent.
+    /// Sends the ports and faults of all proxies to `local`, unless they are the same as last time.
     async fn publish(&self, local: &Local) {
         let mut published = self.published.lock().await;
         let facts = {
@@ -130,8 +117,7 @@ impl SharedRoster {
             let ports = roster.held_ports(now_s()).into_iter();
             ProxyFacts {
                 ports: ports.map(|(port, id)| (id.into(), port)).collect_map(),
-                // For each proxy with a configuration error, build a sentence that describes the
-                // error. It is appended to the output of the proxy's health checks.
+                // Each note is appended to the output of the proxy's health checks.
                 notes: faults
                     .map(|(id, state)| (id.into(), format!("{NOTE_START}{state}.")))
                     .collect_map(),
@@ -147,9 +133,8 @@ impl SharedRoster {
         }
     }
 
-    /// Tells the agent's service registry at once which port a proxy listens on, so that the port
-    /// is not assigned to another sidecar in the meantime. Without this call, the registry would
-    /// learn of the port only with the next batched update about all proxies.
+    /// Sends one proxy's port to `local` without waiting for the next batch, so that the port is
+    /// not assigned to another sidecar in the meantime.
     async fn publish_port(&self, local: &Local, proxy: &str) {
         let mut published = self.published.lock().await;
         let Some(port) = self.lock().port(proxy) else {
@@ -165,13 +150,11 @@ impl SharedRoster {
     }
 
     /// Returns how long to wait before checking all proxies again, if none of them changes in the
-    /// meantime. `round_at_s` is the time of the last check.
-    fn pause_after_round(&self, round_at_s: u64) -> Duration {
-        // Two things expire after a short time: the reservation of a disconnected proxy's listening
-        // port, and the error that is shown for a proxy whose token was refused. They are cleared
-        // only when the background task next goes through all proxies. So use a short pause while
-        // either is pending.
-        let is_timeout_pending = !self.lock().is_settled(round_at_s);
+    /// meantime. `last_round_s` is the time of the last check.
+    fn pause_after_round(&self, last_round_s: u64) -> Duration {
+        // The port reservation of a disconnected proxy and the fault for a refused token expire
+        // soon, and only a round of the background task clears them.
+        let is_timeout_pending = !self.lock().is_settled(last_round_s);
         let pause = if is_timeout_pending {
             SHORT_PAUSE
         } else {
@@ -179,23 +162,23 @@ impl SharedRoster {
         };
         // Wake up no later than `hung_at_s`, the next time at which a proxy will count as hung if
         // it sends no heartbeat.
-        let Some(hung_at_s) = self.lock().next_silence_s(round_at_s) else {
+        let Some(hung_at_s) = self.lock().next_silence_s(last_round_s) else {
             return pause;
         };
-        pause.min(Duration::from_secs(hung_at_s.saturating_sub(round_at_s)))
+        pause.min(Duration::from_secs(hung_at_s.saturating_sub(last_round_s)))
     }
 
     /// Waits until the background task should again report the proxies' ports and errors. That is
     /// when `pause` has elapsed, the list of proxies changes, or a proxy misses its deadline for
     /// acknowledging a configuration.
     ///
-    /// `round_at_s` is the time of the previous report. Deadlines up to that time are ignored,
+    /// `last_round_s` is the time of the previous report. Deadlines up to that time are ignored,
     /// because that report has already covered them.
-    async fn await_next_round(&self, round_at_s: u64, pause: Duration) {
+    async fn await_next_round(&self, last_round_s: u64, pause: Duration) {
         let end = Instant::now() + pause;
         while Instant::now() < end {
             // The next time by which a proxy must acknowledge a configuration.
-            let next_due_at_s = self.lock().next_overdue_s(round_at_s);
+            let next_due_at_s = self.lock().next_overdue_s(last_round_s);
             let wake_at = match next_due_at_s {
                 Some(due_at_s) if due_at_s <= now_s() => return,
                 Some(_) => end.min(Instant::now() + SHORT_PAUSE),
@@ -203,7 +186,7 @@ impl SharedRoster {
             };
             tokio::select! {
                 () = self.changed.notified() => return,
-                () = self.plans_changed.notified() => {}
+                () = self.deadline_moved.notified() => {}
                 () = sleep_until(wake_at) => {}
             }
         }
@@ -303,9 +286,8 @@ impl ConnectionGuard {
         Ok((admission, guard))
     }
 
-    /// Records the proxy's current registration and status in the agent's list of proxies. If that
-    /// changes anything, wakes the background task that saves the list and reports the proxies'
-    /// ports and errors.
+    /// Records the proxy's current registration and status, and wakes the background task if that
+    /// changes anything.
     pub fn update(&self, proxy: &Registration, status: &UpdaterStatus) {
         let shared = &self.memory.roster;
         let change = shared
@@ -313,7 +295,7 @@ impl ConnectionGuard {
             .update(self.connection, proxy, status, now_s());
         match change {
             RosterChange::Nothing => {}
-            RosterChange::Plan => shared.plans_changed.notify_one(),
+            RosterChange::Plan => shared.deadline_moved.notify_one(),
             RosterChange::Facts => shared.changed.notify_one(),
         }
     }
@@ -344,7 +326,7 @@ fn steady_ms() -> u64 {
 
 /// Returns how many seconds the wall clock is ahead of the monotonic clock that `now_s` reads. The
 /// two differ if the system time has been adjusted while the agent was running.
-fn calendar() -> Calendar {
+fn wall_clock_offset() -> Calendar {
     let offset_ms = wall_ms().cast_signed() - steady_ms().cast_signed();
     Calendar {
         offset_s: offset_ms / 1000,

@@ -28,18 +28,13 @@ use crate::{ControlError, MeshControl, instances, leaves};
 /// that completes when the data may have changed.
 pub(crate) struct Watched {
     reading: Reading,
-    /// Completes when `reading` may be out of date. If the task has waited with a blocking query,
-    /// it can return the result of that query, which saves another read. If it returns `None`, for
-    /// example because it has only waited for a timer, the caller must read the data again.
+    /// Completes when `reading` may be out of date. It yields the new data if a blocking query has
+    /// delivered it, and `None` if the data must be read again.
     change: Task<NextAnswer>,
 }
 
 impl Watched {
-    /// Pairs `reading`, the data that was just read, with `change`, a task that completes when that
-    /// data may be out of date.
-    ///
-    /// Use this constructor if `change` only signals the change and does not return the new data.
-    /// After the signal, the new data has to be fetched with a separate read.
+    /// Pairs `reading` with a task that only signals a change, without delivering the new data.
     pub fn new(reading: Reading, change: Task) -> Watched {
         Watched {
             reading,
@@ -66,26 +61,24 @@ pub(crate) async fn follow(
     Subscription { reader, topic }: Subscription,
     inputs: mpsc::Sender<Box<Input>>,
 ) {
-    // When following the instances of a service, this remembers which nodes ran them at the
-    // previous read. If the instances vanish, the next read checks whether their nodes have left
-    // the catalog too. That happens while a node's agent restarts, so the instances are probably
-    // still running, and the proxy may keep using them for a while.
+    // The nodes that ran a service's instances at the previous read. Only `instances::read` uses
+    // them.
     let mut earlier_nodes = Vec::new();
     let mut last_caller = Caller::Anonymous;
-    let mut next_answer = None;
+    let mut last_answer = None;
     loop {
         let caller = match reader {
             Reader::Proxy => proxy_token.clone(),
             Reader::Agent => (control.own_token)(),
         };
-        // `next_answer` may hold the result of the previous blocking query. Discard it if the
-        // agent's token has been replaced since, because it was read with the old token.
-        let awaited = if caller == last_caller {
-            next_answer
+        // Discard the last blocking query's result if it was read with a token that has since been
+        // replaced.
+        let delivered = if caller == last_caller {
+            last_answer
         } else {
             None
         };
-        let watched = read(&control, &caller, &topic, awaited, &mut earlier_nodes);
+        let watched = read(&control, &caller, &topic, delivered, &mut earlier_nodes);
         let (result, change) = match watched.await {
             Ok(Watched { reading, change }) => (Ok(reading), change),
             Err(error) => (Err(error.into()), without_answer(sleep(RETRY_PAUSE))),
@@ -95,7 +88,7 @@ pub(crate) async fn follow(
         }
         // Data that was read with the agent's own token is also read again when that token changes.
         let uses_agent_token = reader == Reader::Agent;
-        next_answer = tokio::select! {
+        last_answer = tokio::select! {
             answer = change => answer,
             () = control.own_token_change(&caller), if uses_agent_token => None,
         };
@@ -104,20 +97,20 @@ pub(crate) async fn follow(
 }
 
 /// Reads the data that `topic` names, once. If a blocking query has just returned the new data, the
-/// caller passes it as `awaited`, so that it need not be requested again.
+/// caller passes it as `delivered`, so that it need not be requested again.
 ///
 /// The future is boxed, so that the calling task needs little memory while it waits between reads.
 fn read<'a>(
     control: &'a MeshControl,
     caller: &'a Caller,
     topic: &'a Topic,
-    awaited: NextAnswer,
+    delivered: NextAnswer,
     earlier_nodes: &'a mut Vec<NodeName>,
 ) -> BoxFuture<'a, Result<Watched, ControlError>> {
     Box::pin(async move {
         match topic {
             Topic::Permissions => permissions(control, caller).await,
-            Topic::Entries(which) => entries(control, caller, which, awaited).await,
+            Topic::Entries(which) => entries(control, caller, which, delivered).await,
             Topic::Wildcard(gateway) => wildcard(control, caller, *gateway).await,
             Topic::DefaultPolicy => {
                 let reading = Reading::DefaultPolicy {
@@ -157,15 +150,15 @@ async fn permissions(control: &MeshControl, caller: &Caller) -> Result<Watched, 
 }
 
 /// Reads the configuration entries that `which` selects. If a blocking query has just returned
-/// them, they are passed in `awaited`, and no request is made.
+/// them, they are passed in `delivered`, and no request is made.
 async fn entries(
     control: &MeshControl,
     caller: &Caller,
     which: &EntryQuery,
-    awaited: NextAnswer,
+    delivered: NextAnswer,
 ) -> Result<Watched, ControlError> {
     let typed_query = query::entries(which.clone());
-    let rows = match awaited {
+    let rows = match delivered {
         Some(answer) => Rows::of(answer, typed_query.rows)?,
         None => control.read(caller, typed_query.clone()).await?,
     };
@@ -173,13 +166,9 @@ async fn entries(
     let control = control.clone();
     let caller = caller.clone();
     let which = which.clone();
-    // Each proxy has its own task that watches configuration entries. Tasks that watch the same
-    // entries share one blocking query, which one of them polls for all.
-    //
-    // Our caller first sends the entries that we have just read to its proxy, and only then polls
-    // `change`. So start or join the shared query only inside this `async` block. If we started it
-    // earlier, nobody would poll it while our caller waits for a slow proxy, and the other proxies
-    // would get their updates late.
+    // Proxies that watch the same entries share one blocking query, which one of them polls for
+    // all. Start or join that query only inside this `async` block. Otherwise nobody would poll it
+    // while `follow` waits for a slow proxy, and the other proxies would get their updates late.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);

@@ -4,6 +4,10 @@
 //! follow the proxy's registration and each piece of cluster data that the updater subscribes to.
 //! They send what they read to the driver's `inputs` channel. The driver sends the resulting
 //! updates through a second channel, whose receiving end is `Updates`.
+//!
+//! A proxy that sends no ACL token of its own uses an *assigned token*: the agent's default token,
+//! or that of its registration. The driver checks periodically whether the assigned token or the
+//! proxy's service has changed, because the proxy must then be authorized afresh.
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -86,14 +90,12 @@ pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
 #[derive(Clone)]
 pub struct ProxyRequest {
     pub caller: Caller,
-    /// A function that returns the ACL token that the proxy would use if it reconnected now. For a
-    /// proxy that connected with the agent's default token, that is the current default token. For
-    /// a sidecar that runs inside the agent, it is the token of its registration. It is `None` if
-    /// the proxy has sent a token of its own.
+    /// Returns the ACL token that the proxy would use if it reconnected now: the agent's default
+    /// token, or for a sidecar inside the agent, the token of its registration. `None` if the proxy
+    /// has sent a token of its own.
     ///
-    /// The agent calls it periodically to notice when the token is replaced. If the new token has
-    /// `service:write` for the proxy's service, the agent closes the stream, so that the proxy
-    /// reconnects with that token. Otherwise, the agent treats the proxy's token as revoked.
+    /// When that token is replaced, the agent closes the stream so that the proxy reconnects. If
+    /// the new token lacks `service:write`, it treats the proxy's token as revoked instead.
     pub next_caller: Option<CurrentToken>,
     /// True if the proxy is already running with a configuration from an earlier connection to the
     /// agent. Such a proxy may be handling traffic, so the agent tries to keep its intentions up to
@@ -161,11 +163,9 @@ pub async fn of_described(
     request: ProxyRequest,
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
-    // A proxy that is not registered as a service has connected to the agent, and has sent its own
-    // settings in `proxy`. The agent keeps a list of proxies, and reserves the port of each entry.
-    // If we stored `proxy` there unchecked, a malicious proxy could use up the agent's memory or
-    // ports. So store only the short `summary` below, and set its port to 0 so that no port is
-    // reserved.
+    // The agent's list of proxies gets only a short summary of the settings that the proxy has
+    // sent, with port 0 so that no port is reserved. Otherwise a malicious proxy could use up the
+    // agent's memory or ports.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let summary = Registration {
         id: id.clone(),
@@ -177,17 +177,15 @@ pub async fn of_described(
         exposed_checks: Vec::new(),
     };
     let (mut driver, updates) = admit(control, id, Some(summary.clone()), request).await?;
-    // The call to `admit` above has added the proxy to the agent's list of proxies. We gave it only
-    // a summary of the proxy's settings, because entries in that list must stay small. But `admit`
-    // has also built `driver.updater` from that summary. The updater computes the proxy's
-    // configuration and needs all settings, so rebuild it from `proxy`.
+    // `admit` has built the updater from the summary. Rebuild it from `proxy`, because computing
+    // the configuration needs all settings.
     let status = driver.updater.status().clone();
     driver.updater = ProxyUpdater::new(
         Subject::Proxy(proxy.into()),
         driver.control.settings.facts.clone(),
         status,
     );
-    driver.described = Some(summary);
+    driver.summary = Some(summary);
     driver.spawn();
     Ok(updates)
 }
@@ -232,7 +230,7 @@ async fn admit(
     Ok((
         Driver {
             connection: Some(connection),
-            next_caller,
+            assigned_token: next_caller,
             is_running,
             ..driver
         },
@@ -292,10 +290,9 @@ async fn follow_registration(
         changes.mark_unchanged();
         let row = local.service(&id);
         let current = read_registration(&local, &id).await.and_then(Result::ok);
-        // If the `changes` channel is closed, the agent is stopping. Return without passing on
-        // `current`, the proxy's registration that we have just read, because it may be incomplete.
-        // With `expose.checks`, a registration includes health checks. A stopping agent does not
-        // answer queries for those, and `read_registration` then silently uses an empty list.
+        // A closed channel means that the agent is stopping. Do not send the registration then: a
+        // stopping agent does not answer queries for exposed checks, so they may be missing from
+        // it.
         if changes.has_changed().is_err() {
             return;
         }
@@ -321,27 +318,16 @@ async fn follow_registration(
     }
 }
 
-/// What to do with a proxy that connected with the agent's default ACL token. The agent checks this
-/// periodically, because the default token can be replaced while the proxy is connected.
+/// The outcome of the periodic check of a proxy that has sent no ACL token of its own.
 enum TokenCheck {
-    /// The proxy carries on with the ACL token that it has. Neither the default token nor the
-    /// proxy's service has changed. A deregistered proxy is checked like any other, because its
-    /// updater keeps the last registration.
-    Unneeded,
-    /// The agent should close the connection, so that the proxy reconnects and is authorized afresh
-    /// with the current ACL token, such as the agent's new default token.
-    ///
-    /// This is needed after the token is replaced, or after the proxy is re-registered for a
-    /// different service. The agent has checked that the current token has `service:write` for the
-    /// proxy's service, so the new connection should be accepted.
+    /// Neither the assigned ACL token nor the proxy's service has changed.
+    Unchanged,
+    /// The ACL token or the proxy's service has changed, and the token has `service:write` for the
+    /// service. The agent closes the connection, so that the proxy is authorized afresh.
     Reconnect,
-    /// The ACL token with which the proxy would reconnect, such as the agent's default token, lacks
-    /// `service:write` for the proxy's service or cannot be checked. Either the token was replaced,
-    /// or the proxy was re-registered for a different service.
-    ///
-    /// The agent normally keeps the connection open, because it would have to refuse a new one. The
-    /// proxy receives only changes of intentions, which it still needs for the traffic that it is
-    /// carrying.
+    /// The ACL token or the proxy's service has changed, and the token lacks `service:write` or
+    /// cannot be checked. A new connection would be refused, so the agent normally keeps this one,
+    /// and sends only the intentions that the proxy needs for its current traffic.
     Unusable,
 }
 
@@ -354,26 +340,19 @@ struct Driver {
     inputs: mpsc::Receiver<Box<Input>>,
     updates: mpsc::Sender<Box<Update>>,
     memory: Arc<UpdaterMemory>,
-    /// A function that returns the ACL token that the proxy would use if it reconnected now, such
-    /// as the agent's current default token. It is `None` if the proxy has sent a token of its own.
-    /// The driver calls it periodically, so that the proxy can switch to the next token when an
-    /// operator replaces the current one.
-    next_caller: Option<CurrentToken>,
+    /// Returns the ACL token that the proxy would use if it reconnected now. `None` if the proxy
+    /// has sent a token of its own.
+    assigned_token: Option<CurrentToken>,
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
     is_running: bool,
-    /// True if a proxy that has not sent an ACL token of its own has been re-registered for a
-    /// different service while it was connected. The token that it uses, such as the agent's
-    /// default token, is then treated as revoked, because it may lack `service:write` for the new
-    /// service.
-    ///
-    /// This flag is never reset. If the token turns out to have that permission, the proxy is made
-    /// to reconnect, and gets a new `Driver`.
-    has_other_service: bool,
-    /// `Some` if the proxy is configured by its command line and is not registered as a service.
-    /// This made-up, minimal `Registration` then represents the proxy in the agent's list of
-    /// proxies.
-    described: Option<Registration>,
+    /// True if the proxy uses an assigned ACL token and was re-registered for a different service,
+    /// for which that token may lack `service:write`. The flag is not reset: if the token has the
+    /// permission, the proxy reconnects and gets a new `Driver`.
+    has_changed_service: bool,
+    /// The minimal registration that stands for the proxy in the agent's list of proxies. It is set
+    /// only for a proxy that is configured by its command line.
+    summary: Option<Registration>,
     /// Marks the proxy as connected in the agent's list of proxies. It is `None` for an xDS client
     /// without a sidecar.
     connection: Option<ConnectionGuard>,
@@ -408,10 +387,10 @@ impl Driver {
             inputs,
             updates,
             memory: memory.clone(),
-            next_caller: None,
+            assigned_token: None,
             is_running: false,
-            has_other_service: false,
-            described: None,
+            has_changed_service: false,
+            summary: None,
             connection: None,
             registration_task: None,
         };
@@ -432,29 +411,22 @@ impl Driver {
         }));
     }
 
-    /// Returns the agent's current default ACL token if the proxy's permissions must be checked
-    /// again, and otherwise `None`. This concerns only a proxy that connected with the default
-    /// token. The check is needed after that token is replaced, or after the proxy is re-registered
-    /// for a different service.
-    fn replacement_token(&self) -> Option<Caller> {
-        let read_default_token = self.next_caller.as_ref()?;
-        let default_token = read_default_token();
-        let needs_check = self.has_other_service || default_token != self.caller;
-        needs_check.then_some(default_token)
+    /// Returns the ACL token that the agent now assigns to the proxy, if that token or the proxy's
+    /// service has changed since the proxy connected.
+    fn token_to_recheck(&self) -> Option<Caller> {
+        let read_token = self.assigned_token.as_ref()?;
+        let current_token = read_token();
+        let needs_check = self.has_changed_service || current_token != self.caller;
+        needs_check.then_some(current_token)
     }
 
-    /// Checks a proxy whose ACL token the agent has chosen, for example its default token. If that
-    /// token has been replaced since the proxy connected, or the proxy has been re-registered for a
-    /// different service, the proxy must be authorized afresh.
-    ///
-    /// If the current token has `service:write` for the proxy's service, the result tells the
-    /// caller to make the proxy reconnect. Otherwise it tells the caller to treat the proxy's token
-    /// as revoked.
+    /// Decides whether a proxy that uses an assigned ACL token must be authorized afresh, and
+    /// whether that would succeed. A deregistered proxy is checked too, because its updater keeps
+    /// the last registration.
     async fn check_token(&self) -> TokenCheck {
-        let (Some(new_token), Some(proxy)) =
-            (self.replacement_token(), self.updater.registration())
+        let (Some(new_token), Some(proxy)) = (self.token_to_recheck(), self.updater.registration())
         else {
-            return TokenCheck::Unneeded;
+            return TokenCheck::Unchanged;
         };
         let may_run =
             |permissions: &Permissions| permissions.allows(Resource::Service.write(&proxy.service));
@@ -514,11 +486,7 @@ impl Driver {
             let effects = match self.step(input) {
                 Ok(effects) => effects,
                 Err(error) => {
-                    self.memory.refusal.get_or_init(|| error);
-                    // The mesh's memory budget is exceeded, so this task must end and free its
-                    // memory at once. Use `try_send`, which does not wait for a slow client.
-                    let problem = Update::Problem(error.to_string());
-                    let _ = self.updates.try_send(problem.into());
+                    self.report_over_budget(error);
                     return;
                 }
             };
@@ -539,13 +507,13 @@ impl Driver {
             } else if permissions_renewal.is_none() {
                 permissions_renewal = Some(self.spawn_permissions_renewal());
             }
-            let uses_default_token = self.next_caller.is_some();
+            let uses_assigned_token = self.assigned_token.is_some();
             input = tokio::select! {
                 Some(input) = self.inputs.recv() => *input,
                 () = sleep_until_s(self.updater.deadline_s()) => Input::Wake,
-                _ = token_checks.tick(), if uses_default_token => {
+                _ = token_checks.tick(), if uses_assigned_token => {
                     match self.check_token().await {
-                        TokenCheck::Unneeded => Input::TokenWithdrawn(false),
+                        TokenCheck::Unchanged => Input::TokenWithdrawn(false),
                         TokenCheck::Unusable => Input::TokenWithdrawn(true),
                         TokenCheck::Reconnect => return,
                     }
@@ -554,18 +522,25 @@ impl Driver {
         }
     }
 
+    /// Records that the mesh's memory budget ran out, and tries to tell the client. This does not
+    /// wait for a slow client, because the task must end and free its memory at once.
+    fn report_over_budget(&self, error: OverBudget) {
+        self.memory.refusal.get_or_init(|| error);
+        let problem = Update::Problem(error.to_string());
+        let _ = self.updates.try_send(problem.into());
+    }
+
     /// Passes one input to the updater, and returns its effects. Also resizes the updater's memory
     /// reservation, and updates the proxy's entry in the agent's list of proxies.
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
         let was_revoked = self.updater.status().is_revoked;
         let mut effects = Vec::new();
-        // This proxy may have connected with the agent's default ACL token, which the agent checks
-        // only periodically, in `check_token`. If the proxy is re-registered for a different
-        // service, treat that token as revoked until the next check. Otherwise a token that is
-        // valid only for the old service could briefly get the configuration of the new one.
-        let uses_default_token = self.next_caller.is_some();
-        if uses_default_token && self.changes_service(&input) {
-            self.has_other_service = true;
+        // When the proxy's service changes, treat its assigned ACL token as revoked until the next
+        // `check_token`. Otherwise a token that is valid only for the old service could briefly get
+        // the configuration of the new one.
+        let uses_assigned_token = self.assigned_token.is_some();
+        if uses_assigned_token && self.changes_service(&input) {
+            self.has_changed_service = true;
             effects = self.updater.step(Input::TokenWithdrawn(true), now_s());
         }
         effects.append(&mut self.updater.step(input, now_s()));
@@ -593,7 +568,7 @@ impl Driver {
         }
         if let Some(connection) = &self.connection {
             connection.update(
-                self.described.as_ref().unwrap_or(proxy),
+                self.summary.as_ref().unwrap_or(proxy),
                 self.updater.status(),
             );
         }

@@ -1,5 +1,8 @@
 //! Validates the operations of a transaction and their sizes, and converts them to the types of
 //! `tribune_state`, which decides whether each operation succeeds.
+//!
+//! `check_sizes` refuses a transaction as a whole. `TxnOperations::of` converts its operations one
+//! by one, and collects an error message for each invalid one.
 
 use hyper::StatusCode;
 use tribune_api::catalog::{Node, NodeService, definition_complaint};

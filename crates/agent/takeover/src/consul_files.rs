@@ -29,9 +29,8 @@ const CHECKS_DIR: &str = "checks";
 const REPORTS_DIR: &str = "checks/state";
 /// Consul's copies of configuration entries. They are skipped, as the servers hold the originals.
 const DEFAULTS_DIR: &str = "services/configs";
-/// The files and directories that are expected at the top of a Consul agent's data directory. When
-/// Tribune imports the directory, it warns about any other entry. The last three names hold nothing
-/// worth importing, and are listed only to avoid that warning.
+/// The entries that are expected at the top of Consul's data directory. Others cause a warning. The
+/// last three hold nothing worth importing.
 const KNOWN_NAMES: [&str; 9] = [
     NODE_ID_FILE,
     SERVICES_DIR,
@@ -80,23 +79,7 @@ impl ConsulFiles {
         };
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
-
-        // Consul saves the last status of each TTL check in a file. Tribune can start without those
-        // files, so the loop below turns every error in `reader.faults` into a warning. Read the
-        // status files before all others, so that the loop does not also hide errors in essential
-        // files.
-        //
-        // Normally, an error message ends with advice on how to fix the file. Pass no advice here,
-        // because the loop appends a sentence of its own.
-        let no_remedy = "";
-        let reports = reader.decode_directory(REPORTS_DIR, registrations::report, no_remedy)?;
-        // Consul saves the last status of each TTL check in a file. If one is damaged, only warn:
-        // Consul does not fsync those files, and the catalog has the check's status too.
-        for fault in std::mem::take(&mut reader.faults) {
-            reader.warnings.push(format!(
-                "{fault}Its check begins with its status in the catalog"
-            ));
-        }
+        let reports = reader.ttl_reports()?;
 
         let node_id = if config.node.id.is_empty() {
             reader.node_id()?
@@ -178,6 +161,21 @@ impl Reader<'_> {
                  and its sessions, set node_name to the earlier name"
             ));
         }
+    }
+
+    /// Reads the last status of each TTL check. A damaged file only causes a warning, because
+    /// Consul does not fsync these files, and the catalog has the check's status too.
+    ///
+    /// Call this before reading the essential files: it turns all faults so far into warnings.
+    fn ttl_reports(&mut self) -> io::Result<Vec<(Digest, TtlReport)>> {
+        let no_remedy = "";
+        let reports = self.decode_directory(REPORTS_DIR, registrations::report, no_remedy)?;
+        for fault in std::mem::take(&mut self.faults) {
+            self.warnings.push(format!(
+                "{fault}Its check begins with its status in the catalog"
+            ));
+        }
+        Ok(reports)
     }
 
     fn node_id(&mut self) -> io::Result<Option<Uuid>> {

@@ -118,15 +118,14 @@ pub fn convert(
     // The file of registrations does not exist before the first import.
     let registrations = read_file(&own_dir.join(REGISTRATIONS_FILE))?.unwrap_or_default();
     let merged = import.merge(&registrations)?;
-    report.warnings.extend(warnings_of(&merged));
+    report.warnings.extend(deregistration_warnings(&merged));
 
     let mut staged = vec![
         (REGISTRATIONS_FILE.to_owned(), merged.file),
         json_file(RECORD_FILE, &record)?,
     ];
-    // Tribune's agent keeps a heartbeat file that says when it last ran, to decide after a restart
-    // whether saved check results are still valid. Consul's agent has no such file. Create one,
-    // with a time estimated from when Consul last wrote its data.
+    // Tribune's heartbeat file decides after a restart whether saved check results are still valid.
+    // Consul has no such file, so estimate its time from when Consul last wrote its data.
     if let Some(last_write) = snapshot.modified_unix_time {
         let now = Heartbeat {
             unix_time: unix_time(),
@@ -189,24 +188,20 @@ fn compare_registrations(
     import
 }
 
-/// Merges the ACL tokens of Consul's agent, given in `tokens`, into the tokens that Tribune has
-/// saved in `own_dir`. Returns the result.
-///
-/// Only tokens that Consul's agent has added, changed or removed since the previous import are
-/// applied. To find them, this function compares two sets of hashes: `earlier` has the hashes of
-/// Consul's tokens at the previous import, and `record` has their hashes now.
+/// Returns the ACL tokens that Tribune has saved in `own_dir`, with the changes that Consul's agent
+/// has made to its `tokens` between the `earlier` import and the `current` one.
 fn merge_tokens(
     own_dir: &Path,
     tokens: BTreeMap<String, String>,
     earlier: &Record,
-    record: &Record,
+    current: &Record,
 ) -> Result<BTreeMap<String, String>, TakeoverError> {
     let mut saved = saved_tokens(own_dir)?;
-    for kind in removed(&earlier.tokens, &record.tokens) {
+    for kind in removed(&earlier.tokens, &current.tokens) {
         saved.remove(kind);
     }
     for (kind, secret) in tokens {
-        if earlier.tokens.get(&kind) != record.tokens.get(&kind) {
+        if earlier.tokens.get(&kind) != current.tokens.get(&kind) {
             saved.insert(kind, secret);
         }
     }
@@ -224,7 +219,8 @@ fn removed<'a>(
         .map(String::as_str)
 }
 
-fn warnings_of(merged: &Merged) -> impl Iterator<Item = String> {
+/// Returns a warning for each service and check of Consul's that Tribune had deregistered.
+fn deregistration_warnings(merged: &Merged) -> impl Iterator<Item = String> {
     let services = merged
         .deregistered_services
         .iter()

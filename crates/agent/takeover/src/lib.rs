@@ -35,6 +35,8 @@ use self::serf_snapshot::SerfSnapshot;
 
 /// The name of the subdirectory that Tribune uses inside Consul's data directory.
 const OWN_DIR: &str = "tribune";
+/// The size limit for any file that is read. The Serf snapshot needs about 50 bytes per agent.
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// A data directory that has belonged to a Consul client agent.
 #[derive(Debug)]
@@ -196,9 +198,6 @@ pub fn has_taken_over(config: &RuntimeConfig) -> bool {
         .as_ref()
         .is_some_and(|dir| !config.dev && dir.join(RECORD_FILE).exists())
 }
-
-/// The size limit for any file that is read. The Serf snapshot needs about 50 bytes per agent.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Reads a file, or returns `None` if it does not exist. An error includes the file's path.
 fn read_file(file: &Path) -> io::Result<Option<Vec<u8>>> {

@@ -33,9 +33,6 @@ const PRECISION: f64 = 1e6;
 
 /// Formats the metrics of one interval as statsd lines: one for each gauge, one for each counter
 /// that has increased, and up to `LINES_PER_SAMPLE_MAX` for each timing metric (sample).
-///
-/// Plain statsd reads a negative gauge value as a decrement. So the string for a negative gauge has
-/// two lines, the first of which sets the gauge to 0.
 pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Vec<String> {
     let mut lines = Vec::new();
     for gauge in snapshot
@@ -48,14 +45,7 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
             Dialect::DogStatsd { .. } => names.dotted(gauge.name),
         };
         let series = Series::new(&name, &gauge.labels, dialect);
-        let line = series.line(gauge.value, "g");
-        // Statsd reads a signed value as a change of the gauge, so set the gauge to 0 first.
-        let needs_reset = gauge.value < 0.0 && *dialect == Dialect::Statsd;
-        lines.push(if needs_reset {
-            format!("{}\n{line}", series.line(0.0, "g"))
-        } else {
-            line
-        });
+        lines.push(series.gauge_lines(gauge.value, dialect));
     }
     for reading in snapshot
         .counters
@@ -67,31 +57,27 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
     }
     for reading in &snapshot.samples {
         let series = Series::new(&names.dotted(reading.name), &reading.labels, dialect);
-        for (value, stands_for) in select_values(reading) {
-            lines.push(series.sampled_line(value, "ms", stands_for));
+        for (value, weight) in select_values(reading) {
+            lines.push(series.sampled_line(value, "ms", weight));
         }
     }
     lines
 }
 
-/// A metric such as a timing may record too many values in one interval to send them all. This
-/// function picks a few values that represent the whole distribution. It returns each with a
-/// weight, which is the number of measurements that it replaces.
+/// Picks at most `LINES_PER_SAMPLE_MAX` values that represent all measurements of a metric. Each
+/// comes with its weight, which is the number of measurements that it stands for.
 ///
-/// The first value returned is the exact minimum, and the last is the exact maximum. If only one
-/// value is returned, it is the minimum.
+/// The first value is the exact minimum, and the last is the exact maximum. A single value is the
+/// minimum.
 fn select_values(reading: &Reading) -> Vec<(f64, u64)> {
     let histogram = &reading.numbers;
     let total: u64 = histogram.iter().map(|(_, count)| count).sum();
     let group_size_max = total.div_ceil(LINES_PER_SAMPLE_MAX).max(1);
     let mut selected = Vec::new();
 
-    // We may send at most `LINES_PER_SAMPLE_MAX` values to statsd for this metric. So imagine all
-    // measurements in sorted order, and cut that list into groups of `group_size_max`. For each
-    // group, send the measurement in its middle. We only have a histogram, so use the value of the
-    // bucket that this measurement falls into.
-    //
-    // `bucket_end` and `group_start` are positions in the imagined list.
+    // Cut the sorted measurements into groups of `group_size_max`, and represent each group by the
+    // histogram bucket that holds its middle measurement. `bucket_end` and `group_start` are
+    // positions among the sorted measurements.
     let mut bucket_end = 0;
     let mut group_start = 0;
     for (bucket_value, count) in histogram {
@@ -163,19 +149,31 @@ impl Series {
         }
     }
 
+    /// Formats the value of a gauge. Plain statsd reads a negative value as a decrement, so such a
+    /// value is preceded by a line that sets the gauge to 0.
+    fn gauge_lines(&self, value: f64, dialect: &Dialect) -> String {
+        let line = self.line(value, "g");
+        let needs_reset = value < 0.0 && *dialect == Dialect::Statsd;
+        if needs_reset {
+            format!("{}\n{line}", self.line(0.0, "g"))
+        } else {
+            line
+        }
+    }
+
     /// Formats the line for a single value.
     fn line(&self, value: f64, kind: &str) -> String {
         self.sampled_line(value, kind, 1)
     }
 
-    /// Formats one statsd line. If `stands_for` is above 1, the line gets the sample rate `1 /
-    /// stands_for`, which tells the collector to count the value that many times.
-    fn sampled_line(&self, value: f64, kind: &str, stands_for: u64) -> String {
+    /// Formats one statsd line. A `weight` above 1 adds a sample rate, which tells the collector to
+    /// count the value that many times.
+    fn sampled_line(&self, value: f64, kind: &str, weight: u64) -> String {
         let Series { name, tags } = self;
         let value = (value * PRECISION).round() / PRECISION;
         let mut line = format!("{name}:{value}|{kind}");
-        if stands_for > 1 {
-            let rate = 1.0 / tribune_metrics::count_as_f64(stands_for);
+        if weight > 1 {
+            let rate = 1.0 / tribune_metrics::count_as_f64(weight);
             let _ = write!(line, "|@{rate}");
         }
         line + tags

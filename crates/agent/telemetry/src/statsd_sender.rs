@@ -29,7 +29,7 @@ pub struct Collector {
     /// The configuration key of this collector, for log messages.
     key: &'static str,
     dialect: Dialect,
-    target: Destination,
+    destination: Destination,
     socket: Socket,
     /// True if the last attempt to send has failed.
     is_failing: bool,
@@ -63,6 +63,12 @@ const SEND_TIME_MAX: Duration = Duration::from_secs(3);
 /// The pause before retrying when a collector's unix socket is full. On macOS, such a socket holds
 /// only a few packets.
 const FULL_SOCKET_PAUSE: Duration = Duration::from_millis(1);
+/// How long to wait for an ICMP error that says nothing listens on the port. The error arrives at
+/// once from this machine, and after one round trip from another.
+const REFUSAL_TIME_MAX: Duration = Duration::from_millis(100);
+/// How long to wait for a DNS lookup. A slower lookup continues, and a later interval uses its
+/// result.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Collector {
     /// Creates a collector for each collector address in the configuration.
@@ -91,7 +97,7 @@ impl Collector {
 
         let mut collectors = Vec::new();
         for (key, address, dialect, socket) in candidates {
-            let target = match CollectorAddress::parse(address) {
+            let destination = match CollectorAddress::parse(address) {
                 // The address is empty or invalid. Loading the configuration warns about an invalid
                 // one.
                 None => continue,
@@ -106,7 +112,7 @@ impl Collector {
             collectors.push(Collector {
                 key,
                 dialect,
-                target,
+                destination,
                 socket,
                 is_failing: false,
             });
@@ -122,14 +128,12 @@ impl Collector {
             let interval_end = shutdown.run_until_cancelled(intervals.changed()).await;
             is_stopping = interval_end.is_none();
             if is_stopping {
-                // Metrics are collected over fixed intervals, and only a finished interval can be
-                // sent. At shutdown, `Telemetry` finishes the current one early. Wait for that, so
-                // that the last metrics are not lost.
+                // Wait until `Telemetry` has finished the current interval early, so that the last
+                // metrics are not lost.
                 let _ = timeout(SEND_DELAY, intervals.changed()).await;
             }
-            // Collect the metrics of the finished interval right away. They are sent only after
-            // `SEND_DELAY`, so that they do not arrive at the moment at which the collector
-            // flushes.
+            // Take the finished interval's metrics right away, although they are sent only after
+            // `SEND_DELAY`.
             let lines = telemetry.lines(&self.dialect);
             if !is_stopping {
                 shutdown.run_until_cancelled(sleep(SEND_DELAY)).await;
@@ -141,7 +145,7 @@ impl Collector {
     }
 
     async fn send(&mut self, packets: &[String]) -> io::Result<()> {
-        match (&mut self.target, &mut self.socket) {
+        match (&mut self.destination, &mut self.socket) {
             (Destination::Path(path), _) => send_to_unix_socket(path, packets).await?,
             (Destination::Network(host), Socket::Datagrams) => {
                 send_to_one_of(&host.addresses().await?, packets).await?;
@@ -229,10 +233,6 @@ async fn send_datagrams(to: SocketAddr, packets: &[String]) -> io::Result<()> {
     }
 }
 
-/// How long to wait for an ICMP error that says nothing listens on the port. The error arrives at
-/// once from this machine, and after one round trip from another.
-const REFUSAL_TIME_MAX: Duration = Duration::from_millis(100);
-
 /// Whether the collector still has the connection open. Collectors never send anything, so the
 /// stream is readable only if the other side has closed it.
 fn is_open(stream: &TcpStream) -> bool {
@@ -253,10 +253,6 @@ struct HostPort {
 }
 
 type Lookup = oneshot::Receiver<io::Result<Vec<SocketAddr>>>;
-
-/// How long to wait for a DNS lookup. A slower lookup continues, and a later interval uses its
-/// result.
-const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl HostPort {
     /// Resolves the host. If the lookup fails or is slow, returns the last addresses found.

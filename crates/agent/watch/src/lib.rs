@@ -2,6 +2,9 @@
 //! program or URL to call when it changes. [`Runner`] executes a [`WatchPlan`], and [`Exec`] runs a
 //! program for a change.
 //!
+//! Parsing a description takes its keys out of `WatchParams` one by one: first those that make the
+//! request (`WatchPlan`), and then those of the `Handler`.
+//!
 //! Invariant: every key in the description of a watch is either used or refused.
 //!
 //! Source: Consul 2.1 documentation, "Watches"; transcripts/cli/watch.txt for texts and values.
@@ -27,6 +30,9 @@ pub use tribune_client::raw::{Fetched, fetch};
 
 pub use self::exec::{Exec, HandlerOutput};
 pub use self::run::{Change, Runner, pause};
+
+const NO_HANDLER: &str =
+    "Must specify a handler: args, or handler_type = \"http\" with http_handler_config";
 
 /// What to watch.
 #[derive(Clone, Debug)]
@@ -458,6 +464,3 @@ fn missing(key: &str) -> PlanError {
 fn expected(key: &str, what: &str) -> PlanError {
     PlanError(format!("Invalid {key}: expected {what}"))
 }
-
-const NO_HANDLER: &str =
-    "Must specify a handler: args, or handler_type = \"http\" with http_handler_config";

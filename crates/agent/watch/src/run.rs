@@ -19,12 +19,15 @@ use tribune_client::{Client, Error, WAIT_DEFAULT};
 use super::value::value;
 use super::{Kind, WatchPlan};
 
-/// If `Runner::index` has this value, the next request is sent without an index, and so does not
-/// wait for the index to rise.
-///
-/// A watch of an agent's service may block all the same, because it waits for the content hash in
-/// `Runner::hash` to change.
+/// The value of `Runner::index` for which the next request is sent without an index, and so does
+/// not wait for the index to rise.
 const NO_INDEX: u64 = 0;
+
+/// The pause before the next request if a blocking query returns at once without a change. It keeps
+/// the watch from flooding the agent with requests.
+const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(180);
 
 /// A new value of the watched data.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,8 +49,7 @@ impl Change {
 #[derive(Debug)]
 pub struct Runner {
     plan: WatchPlan,
-    /// The index of the last answer. If it is `NO_INDEX`, the next request does not wait for a
-    /// change.
+    /// The index of the last answer, or `NO_INDEX`.
     index: u64,
     /// The content hash of the last answer, which an `agent_service` watch uses instead of an
     /// index.
@@ -119,7 +121,7 @@ impl Runner {
     where
         F: Future<Output = Result<Fetched, Error>>,
     {
-        self.next_by(fetch, Runner::changed_value).await
+        self.poll_until_change(fetch, Runner::changed_value).await
     }
 
     /// Like [`Runner::next`], but returns the raw answer whenever its body or index changes. This
@@ -131,11 +133,11 @@ impl Runner {
     where
         F: Future<Output = Result<Fetched, Error>>,
     {
-        self.next_by(fetch, Runner::changed_answer).await
+        self.poll_until_change(fetch, Runner::changed_answer).await
     }
 
     /// Repeats the request until `extract_change` finds a change in an answer, or an error occurs.
-    async fn next_by<F, T>(
+    async fn poll_until_change<F, T>(
         &mut self,
         fetch: impl Fn(String) -> F,
         extract_change: fn(&mut Runner, &Fetched) -> Result<Option<T>, Error>,
@@ -171,9 +173,8 @@ impl Runner {
     /// Returns the answer, unless it equals the previous one. The body is compared as well as the
     /// index, because a change of permissions changes the rows without changing the index.
     fn changed_answer(&mut self, fetched: &Fetched) -> Result<Option<Fetched>, Error> {
-        // The agent has denied the request, so the caller gets an error and may discard its data.
-        // Forget the index, so that the next successful response is passed to the caller even if
-        // the data has not changed.
+        // After a denial the caller may discard its data. Forget the index, so that the next
+        // successful answer is passed on even if the data has not changed.
         if fetched.status == 403 {
             self.index = NO_INDEX;
         }
@@ -196,17 +197,7 @@ impl Runner {
     fn changed_value(&mut self, fetched: &Fetched) -> Result<Option<Change>, Error> {
         let kind = self.plan.kind;
         let value = value(&self.plan, fetched.status, &fetched.body, self.index)?;
-        let mut index_or_hash = fetched.index.to_string();
-        match kind {
-            Kind::AgentService => {
-                let hash = value.get("ContentHash").and_then(Value::as_str);
-                index_or_hash = hash.unwrap_or_default().to_owned();
-                self.hash.clone_from(&index_or_hash);
-            }
-            // The indexes of events and prepared queries are hashes, so a lower one is not a reset.
-            Kind::Event | Kind::Query => self.index = fetched.index.max(1),
-            _ => self.index = next_index(self.index, fetched.index),
-        }
+        let index_or_hash = self.record_position(fetched, &value);
         // An empty list of events means that there are no new ones.
         let is_first_answer = self.last_value.is_none();
         let has_no_new_events =
@@ -219,6 +210,24 @@ impl Runner {
             index: index_or_hash,
             value,
         }))
+    }
+
+    /// Remembers what the next blocking query waits on: the answer's index, or the content hash of
+    /// an agent's service. Returns the answer's index or hash as text, for the handler.
+    fn record_position(&mut self, fetched: &Fetched, value: &Value) -> String {
+        match self.plan.kind {
+            Kind::AgentService => {
+                let hash = value.get("ContentHash").and_then(Value::as_str);
+                let hash = hash.unwrap_or_default().to_owned();
+                self.hash.clone_from(&hash);
+                return hash;
+            }
+            // The indexes of events and prepared queries are hashes, so a lower one is not a reset.
+            // The minimum of 1 keeps such an index apart from `NO_INDEX`.
+            Kind::Event | Kind::Query => self.index = fetched.index.max(1),
+            _ => self.index = next_index(self.index, fetched.index),
+        }
+        fetched.index.to_string()
     }
 
     /// The path and query of the next request.
@@ -245,9 +254,3 @@ pub fn pause(failures: u32) -> Duration {
         .saturating_mul(failures.saturating_mul(failures))
         .min(RETRY_PAUSE_MAX)
 }
-
-/// The pause before the next request if a blocking query returns at once without a change. It keeps
-/// the watch from flooding the agent with requests.
-const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(180);

@@ -1,7 +1,7 @@
 //! Converts an API response to the value that a watch's handler receives, or that `watch` prints.
 //! The value has the fields of the objects in Consul's Go client, in the same order.
 //! A *template*, such as `NODE`, is a JSON object that lists those fields with their defaults, and
-//! `shown` reshapes a response to match one.
+//! `reshape` makes a response match one.
 //!
 //! Invariant: a value depends only on the response, so equal values mean that nothing has changed.
 //!
@@ -17,11 +17,17 @@ use tribune_client::{Cause, Error};
 
 use super::{Kind, WatchPlan};
 
-/// Converts a response to the value of a watch. `seen` is the index of the last event delivered.
+/// Converts a response to the value of a watch. `last_event` is the index of the last event
+/// delivered.
 ///
 /// # Errors
 /// If the response has an error status, or does not have the form that its endpoint returns.
-pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Result<Value, Error> {
+pub(super) fn value(
+    plan: &WatchPlan,
+    status: u16,
+    body: &[u8],
+    last_event: u64,
+) -> Result<Value, Error> {
     if status == 404 && matches!(plan.kind, Kind::Key | Kind::KeyPrefix) {
         return Ok(Value::Null);
     }
@@ -38,8 +44,8 @@ pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Re
 
     // If the answer is a list, choose how to convert its rows. Any other answer is returned here.
     let convert_row: fn(&Value) -> Value = match plan.kind {
-        Kind::Key | Kind::KeyPrefix => |row| shown(&KV_PAIR, row),
-        Kind::Nodes => |row| shown(&NODE, row),
+        Kind::Key | Kind::KeyPrefix => |row| reshape(&KV_PAIR, row),
+        Kind::Nodes => |row| reshape(&NODE, row),
         Kind::Service => instance,
         Kind::Query => {
             answer = answer
@@ -48,10 +54,10 @@ pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Re
                 .ok_or_else(unexpected)?;
             instance
         }
-        Kind::Checks => |row| shown(&CHECK, row),
-        Kind::Event => |row| shown(&EVENT, row),
+        Kind::Checks => |row| reshape(&CHECK, row),
+        Kind::Event => |row| reshape(&EVENT, row),
         Kind::AgentService => return Ok(service(&answer)),
-        Kind::ConnectRoots => return Ok(shown(&ROOTS, &answer)),
+        Kind::ConnectRoots => return Ok(reshape(&ROOTS, &answer)),
         Kind::ConnectLeaf => return Ok(answer),
         Kind::Services if answer.is_object() => {
             answer.sort_all_objects();
@@ -66,17 +72,18 @@ pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Re
     };
     match plan.kind {
         Kind::Key => return Ok(rows.into_iter().next().unwrap_or_default()),
-        Kind::Event => drop_delivered_events(&mut rows, seen),
+        Kind::Event => drop_delivered_events(&mut rows, last_event),
         _ => {}
     }
     Ok(rows.into())
 }
 
-/// Removes the event with the index `seen`, and all events before it. If no event has that index,
-/// all are kept.
-fn drop_delivered_events(events: &mut Vec<Value>, seen: u64) {
-    let is_seen = |event: &Value| event["ID"].as_str().map(event_index) == Some(seen);
-    if let Some(position) = events.iter().rposition(is_seen) {
+/// Removes the event with the index `last_event`, and all events before it. If no event has that
+/// index, all are kept.
+fn drop_delivered_events(events: &mut Vec<Value>, last_event: u64) {
+    let is_last_delivered =
+        |event: &Value| event["ID"].as_str().map(event_index) == Some(last_event);
+    if let Some(position) = events.iter().rposition(is_last_delivered) {
         events.drain(..=position);
     }
 }
@@ -86,14 +93,15 @@ fn drop_delivered_events(events: &mut Vec<Value>, seen: u64) {
 ///
 /// If a field's name ends in `?` in the template, the field is omitted when it equals its default.
 /// If a field is `null` in the template, its map or list is copied without being reshaped.
-fn shown(template: &Value, value: &Value) -> Value {
+/// A list in the template holds one item, which is the template for each row.
+fn reshape(template: &Value, value: &Value) -> Value {
     match (template, value) {
         (Value::Object(fields), Value::Null | Value::Object(_)) => {
             let mut object = serde_json::Map::new();
             for (name, default) in fields {
                 let is_optional = name.ends_with('?');
                 let name = name.strip_suffix('?').unwrap_or(name);
-                let field = shown(default, &value[name]);
+                let field = reshape(default, &value[name]);
                 if !is_optional || field != *default {
                     object.insert(name.to_owned(), field);
                 }
@@ -101,7 +109,7 @@ fn shown(template: &Value, value: &Value) -> Value {
             Value::Object(object)
         }
         (Value::Array(_), Value::Array(rows)) => {
-            rows.iter().map(|row| shown(&template[0], row)).collect()
+            rows.iter().map(|row| reshape(&template[0], row)).collect()
         }
         (Value::Null, Value::Object(_)) => {
             // Go prints the keys of a map in sorted order.
@@ -118,10 +126,10 @@ fn shown(template: &Value, value: &Value) -> Value {
 /// Converts a row of the health API: an instance with its node and checks.
 fn instance(row: &Value) -> Value {
     json!({
-        "Node": shown(&NODE, &row["Node"]),
+        "Node": reshape(&NODE, &row["Node"]),
         "Service": service(&row["Service"]),
         "Checks": match &row["Checks"] {
-            Value::Array(checks) => checks.iter().map(|check| shown(&CHECK, check)).collect(),
+            Value::Array(checks) => checks.iter().map(|check| reshape(&CHECK, check)).collect(),
             other => other.clone(),
         },
     })
@@ -140,11 +148,16 @@ fn service(value: &Value) -> Value {
             *field = Value::Null;
         }
     }
-    // Go prints the free-form settings of a proxy sorted by key.
-    if let Some(config) = converted.pointer_mut("/Proxy/Config") {
+    sort_proxy_configs(&mut converted);
+    converted
+}
+
+/// Sorts the free-form settings of a proxy and of its upstreams by key, as Go prints them.
+fn sort_proxy_configs(service: &mut Value) {
+    if let Some(config) = service.pointer_mut("/Proxy/Config") {
         config.sort_all_objects();
     }
-    let upstreams = converted
+    let upstreams = service
         .pointer_mut("/Proxy/Upstreams")
         .and_then(Value::as_array_mut);
     for config in upstreams
@@ -154,7 +167,6 @@ fn service(value: &Value) -> Value {
     {
         config.sort_all_objects();
     }
-    converted
 }
 
 static KV_PAIR: LazyLock<Value> = LazyLock::new(|| {
@@ -282,8 +294,8 @@ mod tests {
         #[test]
         fn any_answer_has_a_shape_and_shaping_twice_changes_nothing(value in any_json()) {
             for template in [&KV_PAIR, &NODE, &CHECK, &EVENT, &ROOTS] {
-                let once = shown(template, &value);
-                prop_assert_eq!(&shown(template, &once), &once);
+                let once = reshape(template, &value);
+                prop_assert_eq!(&reshape(template, &once), &once);
             }
             for shown in [instance, service] {
                 let once = shown(&value);

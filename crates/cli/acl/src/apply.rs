@@ -75,9 +75,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let Err(failure) = apply(&mut requests, &lists) else {
             return Ok(());
         };
-        // Enabling ACLs requires a restart of each server. If this command runs during that rolling
-        // restart, the leader may still answer that ACLs are disabled. Retry after that error until
-        // the time given by `-wait` is over.
+        // During the rolling restart that enables ACLs, the leader may still answer that they are
+        // disabled. Retry after that error until the time given by `-wait` is over.
         if !is_acl_disabled(&failure) || wait.is_over() {
             return Err(failure);
         }

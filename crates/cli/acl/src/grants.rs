@@ -50,25 +50,26 @@ pub(super) const REPLACE_TEMPLATE_FILE: Flag = Flag::text(
     "Replaces all templated policies with the ones in a file.",
 );
 
+// The prefixes that the name of a grant's flag may have.
+const NO_PREFIX: &str = "";
+const REPLACE_PREFIX: &str = "replace-";
+const APPEND_PREFIX: &str = "append-";
+
 /// What a flag such as `-policy-name` does with the grants of its kind that are already there.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ExistingGrants {
     Keep,
-    /// A flag such as `-policy-name` replaces the policies, roles or identities that the token or
-    /// role already has, unless a flag such as `-merge-policies` is given too.
+    /// The existing grants are replaced, unless a flag such as `-merge-policies` is given too.
     Replace,
 }
 
-/// The items that the command line specifies for one list field of a token or role, such as its
-/// policies or its service identities.
+/// The grants of one kind, such as policies, that the command line gives to a token or role.
 struct GrantList {
     /// The JSON field that holds the list.
     field: &'static str,
-    /// The flag, such as `-merge-policies`, that adds the new items to those that the token or role
-    /// already has, instead of replacing them.
+    /// The flag, such as `-merge-policies`, that keeps the existing grants of this kind.
     merge_flag: Option<&'static str>,
-    /// The list's items as JSON, such as one policy for each `-policy-name` flag. This is an error
-    /// if one of the flags is invalid.
+    /// The new grants as JSON, or an error if one of their flags is invalid.
     grants: Result<Vec<Value>, Failure>,
 }
 
@@ -81,15 +82,15 @@ pub(super) fn fill(
 ) -> Result<bool, Failure> {
     let flags = requests.flags;
     let mut has_any = false;
-    for flag_prefix in ["", "replace-", "append-"] {
+    for flag_prefix in [NO_PREFIX, REPLACE_PREFIX, APPEND_PREFIX] {
         for list in grant_lists(requests, flag_prefix) {
             let new_grants = list.grants?;
             if new_grants.is_empty() {
                 continue;
             }
             let keeps_existing = match flag_prefix {
-                "append-" => true,
-                "replace-" => false,
+                APPEND_PREFIX => true,
+                REPLACE_PREFIX => false,
                 _ => {
                     existing == ExistingGrants::Keep
                         || list.merge_flag.is_some_and(|flag| flags.bool(flag))

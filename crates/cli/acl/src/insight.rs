@@ -133,9 +133,8 @@ fn permission_params(flags: &Parsed) -> Result<Vec<(&'static str, &str)>, Failur
 }
 
 fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    // This command reports on a token, whose accessor id the user may give as either `-accessor-id`
-    // or `-token`. In the latter case, `-token` does not hold a secret as it usually does, and must
-    // not be used to authenticate the request.
+    // Without `-accessor-id`, `-token` holds the accessor id of the token to report on. It is then
+    // not a secret, and must not be used to authenticate the request.
     let without_token = flags.without("token");
     let (flags, accessor) = match flags.given("accessor-id") {
         Some(accessor) => (flags, accessor),

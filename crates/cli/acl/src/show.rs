@@ -3,6 +3,10 @@
 //! A *row* is one such object as JSON, and its `Noun` says which kind it is. A *grant* is something
 //! that gives a token or role its permissions: a policy, a role, an identity or a template.
 //!
+//! `one` and `list` print either the JSON, or the text that `describe` makes of a row. With
+//! `-expanded`, a token's grants are shown with their ACL rules, which `grants_with_rules` looks
+//! up.
+//!
 //! Source: recording cli/acl.
 
 use serde_json::{Value, json};
@@ -15,6 +19,15 @@ use super::requests::{Noun, items, text};
 
 pub(super) const META: Flag = Flag::bool("meta", "Also show the hash and the indexes.");
 
+/// The heading and the JSON field of each list of grants that a token or role can have.
+const GRANTS: [(&str, &str); 5] = [
+    ("Policies", "Policies"),
+    ("Roles", "Roles"),
+    ("Service Identities", "ServiceIdentities"),
+    ("Node Identities", "NodeIdentities"),
+    ("Templated Policies", "TemplatedPolicies"),
+];
+
 /// Prints one object, as text or as JSON.
 pub(super) fn one(
     console: &mut Console,
@@ -24,7 +37,7 @@ pub(super) fn one(
 ) -> Result<(), Failure> {
     let escaped = with_escaped_line_breaks(row);
     let description = if flags.bool("expanded") {
-        fields(flags, noun, &escaped) + &expanded(&escaped)
+        simple_fields(flags, noun, &escaped) + &expanded(&escaped)
     } else {
         describe(flags, noun, &escaped)
     };
@@ -123,11 +136,11 @@ fn in_go_order(noun: Noun, row: &Value) -> Value {
 
 /// Formats an object as text: its simple fields, its grants, and its rules or configuration.
 fn describe(flags: &Parsed, noun: Noun, row: &Value) -> String {
-    let mut formatted = fields(flags, noun, row);
-    for (title, field) in GRANTS {
-        let lines = items(&row[field])
+    let mut formatted = simple_fields(flags, noun, row);
+    for (title, list_name) in GRANTS {
+        let lines = items(&row[list_name])
             .iter()
-            .map(|grant| indent(&grant_line(field, grant), "   "));
+            .map(|grant| indent(&grant_line(list_name, grant), "   "));
         formatted += &section(title, lines.collect());
     }
     if let Some(name) = row["BindVars"]["name"].as_str() {
@@ -142,9 +155,8 @@ fn describe(flags: &Parsed, noun: Noun, row: &Value) -> String {
     formatted
 }
 
-/// Formats the simple fields of an object, one on each line. A label is the name of a JSON field,
-/// possibly with spaces. A label that ends with `?` is left out if its field is absent.
-fn fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
+/// Formats the simple fields of an object as `Label: value` lines.
+fn simple_fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
     let caption_width: usize = match noun {
         Noun::Policy | Noun::Role | Noun::BindingRule => 14,
         Noun::AuthMethod => 15,
@@ -164,8 +176,9 @@ fn fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
     formatted
 }
 
-/// Returns the labels of the fields of an ACL object that are printed as `Label: value` lines, in
-/// order. If a label ends with `?`, its line is left out when the object lacks the field.
+/// Returns the labels of an ACL object's simple fields, in the order in which they are printed. A
+/// label is the name of a JSON field, possibly with spaces. If it ends with `?`, its line is left
+/// out when the object lacks the field.
 fn labels_of(noun: Noun) -> &'static [&'static str] {
     match noun {
         Noun::Policy => &["ID", "Name", "Description", "Datacenters"],
@@ -199,9 +212,7 @@ fn labels_of(noun: Noun) -> &'static [&'static str] {
     }
 }
 
-/// Formats the value for one `Label: value` line that [`fields`] prints. `label`, without its
-/// spaces and any final `?`, is the name of a JSON field in `row`. Returns `None` if the line
-/// should be left out.
+/// Formats the field of `row` that `label` names. Returns `None` if its line should be left out.
 fn field_value(row: &Value, label: &str) -> Option<String> {
     let field = label.replace([' ', '?'], "");
     let value = match &row[field] {
@@ -217,20 +228,11 @@ fn field_value(row: &Value, label: &str) -> Option<String> {
     Some(value)
 }
 
-/// The heading and the JSON field of each list of grants that a token or role can have.
-const GRANTS: [(&str, &str); 5] = [
-    ("Policies", "Policies"),
-    ("Roles", "Roles"),
-    ("Service Identities", "ServiceIdentities"),
-    ("Node Identities", "NodeIdentities"),
-    ("Templated Policies", "TemplatedPolicies"),
-];
-
-/// Formats the summary of one grant from the list `field`, such as `Policies`.
-fn grant_line(field: &str, grant: &Value) -> String {
+/// Formats the summary of one grant from the list `list_name`, such as `Policies`.
+fn grant_line(list_name: &str, grant: &Value) -> String {
     let text_of = |name| text(grant, name);
     let datacenters = joined(&grant["Datacenters"], "all");
-    match field {
+    match list_name {
         "ServiceIdentities" => format!("{} (Datacenters: {datacenters})", text_of("ServiceName")),
         "NodeIdentities" => format!(
             "{} (Datacenter: {})",
@@ -275,34 +277,31 @@ fn expanded(token: &Value) -> String {
 /// have been fetched with the parameter `expanded`.
 fn grants_with_rules(token: &Value, holder: &Value) -> String {
     let mut formatted = String::new();
-    for (title, field) in GRANTS {
-        let blocks = items(&holder[field])
+    for (title, list_name) in GRANTS {
+        let blocks = items(&holder[list_name])
             .iter()
-            .filter_map(|grant| grant_with_rules(token, field, grant));
+            .filter_map(|grant| grant_with_rules(token, list_name, grant));
         formatted += &section(title, blocks.collect());
     }
     formatted
 }
 
-/// Formats `grant`, one policy, role or identity that is attached to a token or role, together with
-/// its ACL rules. `field` names the JSON list that `grant` comes from, such as `Policies`.
-///
-/// The rules are looked up in the `ExpandedPolicies` and `ExpandedRoles` of `token`. Returns `None`
-/// if they are not there.
-fn grant_with_rules(token: &Value, field: &str, grant: &Value) -> Option<String> {
+/// Formats one grant from the list `list_name`, such as `Policies`, together with its ACL rules.
+/// Returns `None` if the `ExpandedPolicies` and `ExpandedRoles` of `token` do not have it.
+fn grant_with_rules(token: &Value, list_name: &str, grant: &Value) -> Option<String> {
     let policies = items(&token["ExpandedPolicies"]);
     let roles = items(&token["ExpandedRoles"]);
     let row = policies
         .iter()
         .chain(roles)
-        .find(|row| is_expansion_of(field, grant, row))?;
-    let heading = match field {
+        .find(|row| is_expansion_of(list_name, grant, row))?;
+    let heading = match list_name {
         "Policies" => format!("Policy Name: {}", text(row, "Name")),
         "Roles" => format!("Role Name: {}", text(row, "Name")),
-        _ => format!("Name: {}", grant_line(field, grant)),
+        _ => format!("Name: {}", grant_line(list_name, grant)),
     };
     let mut body = String::new();
-    if matches!(field, "Policies" | "Roles") {
+    if matches!(list_name, "Policies" | "Roles") {
         body += &format!("ID: {}\n", text(row, "ID"));
     }
     body += &format!("Description: {}\n", text(row, "Description"));
@@ -318,15 +317,13 @@ fn grant_with_rules(token: &Value, field: &str, grant: &Value) -> Option<String>
     Some(indent(&format!("{heading}\n{body}"), "\t"))
 }
 
-/// Returns true if `grant` refers to the policy or role in `row`. `grant` is one item of the list
-/// named `field` in a token or role, such as one of its `Policies` or `ServiceIdentities`.
+/// Returns true if `grant`, from the list `list_name`, refers to the policy or role in `row`.
 ///
-/// An item that names a policy or a role is matched by id. A service identity, a node identity or a
-/// templated policy has no id, and stands for a policy that the server generates from a template.
-/// We recognize that policy by two signs: its description ends with the template's name, and its
-/// rules mention the name of the service or node.
-fn is_expansion_of(field: &str, grant: &Value, row: &Value) -> bool {
-    let (template, name) = match field {
+/// Policies and roles are matched by id. An identity or a templated policy has no id, and stands
+/// for a policy that the server generates from a template. That policy's description ends with the
+/// template's name, and its rules mention the name of the service or node.
+fn is_expansion_of(list_name: &str, grant: &Value, row: &Value) -> bool {
+    let (template, name) = match list_name {
         "ServiceIdentities" => ("builtin/service", &grant["ServiceName"]),
         "NodeIdentities" => ("builtin/node", &grant["NodeName"]),
         "TemplatedPolicies" => (

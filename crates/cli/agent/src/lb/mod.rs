@@ -80,6 +80,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (log, telemetry) = install_log("info", is_json)?;
     rlimit::raise();
     let client = if settings::has_own_datacenter(flags, &configs) {
+        // The balancers' settings hold `-datacenter`, so the client stays in the local one.
         console.client(&flags.without("datacenter"))?
     } else {
         console.client(flags)?
@@ -102,11 +103,6 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
         let mut reload_signals = signal(SignalKind::hangup()).map_err(signal_failure)?;
         let mut stop_signals = Ends::listen().map_err(signal_failure)?;
-        let reloaded_part = if flags.text("config-file").is_some() {
-            "configuration"
-        } else {
-            "certificates"
-        };
         loop {
             let new_configs = tokio::select! {
                 _ = reload_signals.recv() => settings::read(flags),
@@ -120,7 +116,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 Ok(configs) => balancing.apply(configs, ENDING_TIME_OPTIONAL).await,
                 Err(failure) => Err(failure),
             };
-            report_reload(console, reloaded_part, outcome);
+            report_reload(console, reloaded_part(flags), outcome);
         }
 
         // A second signal ends the process without waiting for open requests.
@@ -156,6 +152,15 @@ async fn listen_for_status(address: &str) -> Result<TcpListener, Failure> {
     let listener = listen(&address, ENDING_TIME_MAX).await.map_err(failed)?;
     listener.set_nonblocking(true).map_err(failed)?;
     TcpListener::from_std(listener).map_err(failed)
+}
+
+/// Names what SIGHUP reloads, for messages.
+fn reloaded_part(flags: &Parsed) -> &'static str {
+    if flags.text("config-file").is_some() {
+        "configuration"
+    } else {
+        "certificates"
+    }
 }
 
 /// Logs the outcome of a reload. `what` is "configuration" or "certificates". A failure is also
@@ -262,12 +267,9 @@ impl Balancing {
         location
     }
 
-    /// Some load balancers need the name of the agent's node or datacenter. While one of those
-    /// names is unknown, this method asks the agent every second, and returns as soon as the answer
-    /// changes.
-    ///
-    /// If no name is missing, the future never completes, so that the caller's `select!` loop does
-    /// not spin.
+    /// Asks the agent every second for its node or datacenter while a balancer lacks one, and
+    /// returns when the answer changes. If none is lacking, this never completes, so that the
+    /// caller's `select!` loop does not spin.
     async fn wait_for_new_location(&self) -> Location {
         while self.lacks_node() || self.lacks_datacenter() {
             sleep(Duration::from_secs(1)).await;

@@ -281,12 +281,11 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     Ok(configs)
 }
 
-/// Returns true if the flag `-datacenter` must only select the datacenter of the services to
-/// balance. Otherwise, the flag sends all requests of the HTTP client to that datacenter.
+/// Returns true if `-datacenter` selects only the datacenter of the services to balance, instead of
+/// sending all requests of the HTTP client there.
 ///
-/// The former is necessary for a `FrontDoor` (a load balancer that routes to many services). It
-/// also requests certificates, which must come from the local datacenter. The same applies with
-/// `-config-file`, because the file may define a `FrontDoor`.
+/// A `FrontDoor` (a load balancer that routes to many services) needs this, because its
+/// certificates must come from the local datacenter. So does `-config-file`, which may define one.
 pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool {
     flags.text("config-file").is_some() || matches!(balancers, [BalancerConfig::FrontDoor(_)])
 }
@@ -302,12 +301,8 @@ fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerErr
         }
     }
     let config = BalancerConfig::parse(&block)?;
-    // The flag `-datacenter` normally sends all requests of the HTTP client to another datacenter.
-    // Some load balancers also need the local datacenter, for certificates. For those, store the
-    // flag in the balancer's settings (`block`) instead, where it affects only the lookup of
-    // services.
-    //
-    // The kind of balancer is known only after parsing, so `block` has to be parsed a second time.
+    // Whether `-datacenter` belongs in the block depends on the kind of balancer. That is known
+    // only after parsing, so the block is parsed a second time.
     if let Some(datacenter) = flags.given("datacenter")
         && has_own_datacenter(flags, std::slice::from_ref(&config))
     {
@@ -323,8 +318,8 @@ fn value_of(flag: &Flag, flags: &Parsed) -> Option<Value> {
     let text = flags.text(flag.name)?;
     Some(match (flag.kind, flag.name) {
         (_, "allowed-host") => hosts_by_service(flags.list(flag.name)),
-        // `-trace-sample` takes a number. If its text is not one, keep it as a string. The flags
-        // are later parsed like a configuration file, and that parser reports the error.
+        // Keep a `-trace-sample` that is not a number as a string, so that parsing the block
+        // reports the error.
         (_, "trace-sample") => text
             .parse::<f64>()
             .map_or_else(|_| text.into(), Value::from),
