@@ -75,35 +75,18 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     describe_last_change(console, &history, &versions, index_flag)?;
     let undo_params = [target_params.clone(), params(flags, &["index", "reason"])].concat();
-    // Ask the servers for a dry run of the undo, even if the user has not passed `-dry-run`. Its
-    // result shows which keys the undo would leave unchanged because a session has locked them.
-    // Older versions of Tribune do not support dry runs, and the result is then `None`.
+    // Ask for a dry run even without `-dry-run`, because it shows which keys a session has locked.
+    // The result is `None` if the servers are too old to support dry runs.
     let dry_run_result = requests.dry_run((UNDO, key), &undo_params, &Value::Null)?;
-    // A staged rollout gives new KV values to the nodes in steps, and can be rolled back if it
-    // fails. A user who runs `kv undo` after such a rollback probably wants to revert the rollout.
-    // But an undo without `-index` would revert the rollback or an unrelated change instead, so it
-    // must be refused.
-    //
-    // The servers normally refuse it during the dry run. Older servers do not support dry runs, so
-    // for them we make the check here.
-    let supports_dry_run = dry_run_result.is_some();
-    if !supports_dry_run
-        && index_flag.is_none()
-        && requests.newest_rollout_state(key)? == Some(RolloutState::Undone)
-    {
-        return Err(failure(
-            "a staged rollout has already been rolled back: pass -index",
-        ));
+    // Servers that support dry runs have just made this check themselves.
+    if dry_run_result.is_none() && index_flag.is_none() {
+        refuse_after_rollback(&requests, key)?;
     }
-    // `diffs` lists what has changed between the state that the undo will restore and the present.
-    // The undo reverses each of these changes.
+    // The changes since the state that the undo will restore.
     let mut diffs = history.diff(index_flag, Params::new())?;
     if is_prefix {
         let given_index = index_flag.and_then(|index| index.parse().ok());
         let before_last_change = versions.first().map(|last| last.index - 1);
-        // The undo restores the keys to their state at `target_index`. That is the value of
-        // `-index`, or else the index just before the last change. If there is no recorded change
-        // either, use the current index, `cas_index`.
         let target_index = given_index.or(before_last_change).unwrap_or(cas_index);
         let unrevertable = without_history(&requests, key, target_index, &diffs)?;
         print_left_out(console, "Without history", unrevertable);
@@ -134,9 +117,19 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
-/// An undo skips the keys that a session has locked. This removes those keys from `diffs`, the
-/// changes that the user wants to revert, and prints their names. They are the keys that are
-/// missing from `dry_run`, the servers' list of what the undo would change.
+/// Fails if the newest staged rollout of `key` has been rolled back. The user probably wants to
+/// revert the rollout, but an undo without `-index` would revert the rollback or another change.
+fn refuse_after_rollback(requests: &Requests, key: &str) -> Result<(), Failure> {
+    if requests.newest_rollout_state(key)? == Some(RolloutState::Undone) {
+        return Err(failure(
+            "a staged rollout has already been rolled back: pass -index",
+        ));
+    }
+    Ok(())
+}
+
+/// Removes the keys that a session has locked from `diffs`, and prints their names. An undo skips
+/// those keys, so they are missing from the servers' `dry_run`.
 fn leave_out_locked_keys(console: &mut Console, diffs: &mut Vec<KeyDiff>, dry_run: Vec<KeyDiff>) {
     let changed: BTreeSet<_> = dry_run.into_iter().map(|change| change.key).collect();
     let locked = diffs.extract_if(.., |diff| !changed.contains(&diff.key));
@@ -208,22 +201,17 @@ fn without_history(
     requests: &Requests,
     prefix: &str,
     index: u64,
-    differences: &[KeyDiff],
+    diffs: &[KeyDiff],
 ) -> Result<BTreeSet<String>, Failure> {
     let (pairs, _) = requests.list(prefix)?;
     let written = pairs.into_iter().filter(|pair| pair.modify_index > index);
     let mut keys: BTreeSet<_> = written.map(|pair| pair.key).collect();
-    for diff in differences {
+    for diff in diffs {
         keys.remove(&diff.key);
     }
     if !keys.is_empty() {
-        // We are looking for the keys that cannot be reverted to their state at `index`, because
-        // the servers keep no history for them. So far, `keys` has the keys that were written after
-        // `index`, but for which the history shows no difference.
-        //
-        // That is also true of a key that does have a history, and was merely rewritten with the
-        // same value. To remove those, read the keys as they were at `index`. If the servers return
-        // a key, it has a history.
+        // A key that was rewritten with the same value shows no difference either. It does have a
+        // history, so the servers can still return it as it was at `index`.
         let earlier = requests.wait(requests.client.kv().list(prefix).option("at", index))?;
         for pair in &earlier {
             keys.remove(&pair.key);

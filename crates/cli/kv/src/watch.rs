@@ -1,4 +1,7 @@
 //! `watch`: shows data of the cluster once, or runs a program at each change.
+//!
+//! The flags become a `WatchPlan`, which `show_once` or `follow` runs. `-feed` is a separate mode,
+//! `run_feed`, which prints a stream of events.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -89,6 +92,17 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
     ..Command::FOR_SERVERS
 };
 
+/// The usual signals as Go names them.
+const SIGNAL_NAMES: [(i32, &str); 5] = [
+    (1, "hangup"),
+    (2, "interrupt"),
+    (6, "aborted"),
+    (9, "killed"),
+    (15, "terminated"),
+];
+
+const SHELL_DEFAULT: &str = "/bin/sh";
+
 /// Runs the `watch` command.
 ///
 /// Source: Consul's output for this command, in transcripts/cli/watch.txt.
@@ -164,11 +178,9 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
     while !console.is_output_closed && console.write_error.is_none() {
         match feed.next_json().await {
             Ok((name, data)) => {
-                // Join two JSON objects as text: the event's name and id, and then its own fields.
+                // Merge the JSON objects `head` and `data` as text, by removing the closing brace
+                // of the first and the opening brace of the second.
                 let head = json!({ "Event": name, "ID": feed.last_id() }).to_string();
-                // `data` is the event as a JSON object. We print `head` without its closing brace,
-                // followed by `data` without its opening brace, so that the two form one JSON
-                // object.
                 let fields = data.strip_prefix('{').unwrap_or("}");
                 console.data(format!("{},{fields}\n", head.trim_end_matches('}')).as_bytes());
                 has_printed_event = true;
@@ -299,17 +311,6 @@ fn how_ended(status: ExitStatus) -> String {
         (None, None) => status.to_string(),
     }
 }
-
-/// The usual signals as Go names them.
-const SIGNAL_NAMES: [(i32, &str); 5] = [
-    (1, "hangup"),
-    (2, "interrupt"),
-    (6, "aborted"),
-    (9, "killed"),
-    (15, "terminated"),
-];
-
-const SHELL_DEFAULT: &str = "/bin/sh";
 
 #[cfg(test)]
 mod tests {

@@ -126,8 +126,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if let Some(first_word) = flags.words.first()
         && !first_word.starts_with('-')
     {
-        // The first positional argument is not an option for Envoy, so reject it. `no_words`
-        // returns the standard error message about unexpected arguments.
+        // This fails with the standard message about unexpected arguments.
         flags.no_words()?;
     }
     let agent = Agent::new(console, flags)?;

@@ -1,4 +1,8 @@
 //! `connect proxy`: runs a sidecar or a gateway until a signal ends it.
+//!
+//! `connect` finds the agent and the proxy's identity, in an Envoy bootstrap file, the flags or the
+//! environment. `run` then serves traffic while it passes the agent's configuration updates to the
+//! proxy.
 
 use tokio::sync::mpsc;
 use tribune_api::service::NodeService;
@@ -133,9 +137,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let follow_agent = stream::follow(agent.client.clone(), name, update_sender);
         let outcome = tokio::select! {
             why = follow_agent => Err(failed("Error starting the proxy")(why)),
-            // `proxy` is a future that serves traffic, and must be polled here to make progress. It
-            // completes only after the channel that brings it configuration updates is closed. The
-            // branch above keeps that channel open, so this branch is not expected to finish first.
+            // Polling the proxy makes it serve traffic. It ends only once its channel of updates is
+            // closed, so this branch is not expected to finish first.
             () = &mut proxy => return Ok(()),
             () = exit_signals.next() => Ok(()),
         };

@@ -1,4 +1,7 @@
 //! Finds the registration of a proxy, or makes one from the flags of a command.
+//!
+//! `find_proxy` searches the agent's services. `of_built_in` builds a service definition for
+//! `connect proxy`, and `of_envoy_gateway` builds one for `connect envoy`.
 
 use std::collections::BTreeMap;
 

@@ -28,16 +28,13 @@ use super::catalog::{Catalog, fault, no_sidecar};
 use super::{PROBES_MAX, PassedStep, StepError};
 use crate::agent::RequestError;
 
-/// `why connection` traces a call from one service to another. This is one of the places to which
-/// the mesh routes that call: a set of service instances (`target`), with the healthy proxies in
-/// front of them.
+/// A target to which the mesh routes the call, with the healthy proxies in front of its instances.
 pub(super) struct Callee<'a> {
     pub target: &'a Target,
     pub healthy: Vec<CheckServiceNode>,
 }
 
-/// A proxy has an ordered list of failover targets for the service that it calls, and sends its
-/// calls to the first usable one. This describes the target that the proxy currently uses.
+/// The target of a failover list that currently gets the calls.
 struct Choice<'a> {
     callee: Callee<'a>,
     /// True if `callee` is the first target of its failover list.
@@ -68,8 +65,7 @@ impl Choice<'_> {
     }
 }
 
-/// Whether one target in a failover list (a service's instances in one datacenter) can receive
-/// calls, according to the catalog.
+/// Whether a failover target can receive calls, according to the catalog.
 enum TargetState {
     /// The failover target can receive calls, through these healthy proxies.
     Ready(Vec<CheckServiceNode>),
@@ -109,8 +105,8 @@ pub(super) fn find<'a>(
     })
 }
 
-/// Determines which of the alternative destinations in `failover` receives the calls. It ranks them
-/// by [`FailoverRank`], as the agents of the calling proxies do.
+/// Determines which target in `failover` receives the calls. It ranks the targets by
+/// [`FailoverRank`], as the agents of the calling proxies do.
 fn choose<'a>(
     catalog: &Catalog,
     destination: &str,
@@ -125,7 +121,7 @@ fn choose<'a>(
             is_first: position == 0,
             is_drained: false,
         };
-        match state_of(catalog, target) {
+        match target_state(catalog, target) {
             TargetState::Ready(healthy) => return Ok(choice(healthy)),
             TargetState::Drained(healthy) => {
                 first_drained.get_or_insert(Choice {
@@ -165,8 +161,8 @@ fn choose<'a>(
     Err(StepError::Broken(faults.join("; ")))
 }
 
-fn state_of(catalog: &Catalog, target: &Target) -> TargetState {
-    read_state(catalog, target).unwrap_or_else(|error| {
+fn target_state(catalog: &Catalog, target: &Target) -> TargetState {
+    read_target_state(catalog, target).unwrap_or_else(|error| {
         let why = format!("{}: {error}", target_name(target));
         match error {
             RequestError::Failed(cause) if cause.kind() == ErrorKind::Unavailable => {
@@ -177,14 +173,12 @@ fn state_of(catalog: &Catalog, target: &Target) -> TargetState {
     })
 }
 
-fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, RequestError> {
+fn read_target_state(catalog: &Catalog, target: &Target) -> Result<TargetState, RequestError> {
     let source = &target.source;
     let filter = source.catalog_filter().unwrap_or_default();
     let mut proxies = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
-    // A sidecar is usable only if the service instance behind it is healthy, so read those
-    // instances too. Do not apply `filter`, which has selected a subset of the sidecars. An
-    // instance may have other tags or metadata than its sidecar, so the filter could drop the
-    // instance of a selected sidecar.
+    // A sidecar is usable only if the service instance behind it is healthy. Read the instances
+    // without the subset's filter, because their tags or metadata may differ from their sidecars'.
     let no_filter = "";
     let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
     service_health::join_instances(&mut proxies, &behind_sidecars);
@@ -198,17 +192,11 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     if proxies.iter().any(service_health::is_gateway) {
         behind_gateways = read_rows(catalog, "/v1/health/service/", target, &filter)?;
     }
-    // Some proxies get calls only as a last resort: those from which an operator is moving traffic
-    // away, and sidecars whose service instance is not in the catalog. Leave them out, unless they
-    // are the only healthy proxies.
+    // Leave out last-resort proxies, such as drained ones, unless no other proxy is healthy.
     let mut healthy: Vec<CheckServiceNode> = usable.into_iter().cloned().collect();
     if !healthy.iter().all(service_health::is_last_resort) {
         healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
     }
-    // The proxy of the calling service tries a list of failover targets in order. It moves a target
-    // towards the end of that list if, for example, an operator is taking traffic away from all of
-    // the target's instances (draining them). `rank` says whether that happens to `target`, and
-    // why.
     let rank = FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing);
     Ok(match rank {
         FailoverRank::Normal => TargetState::Ready(healthy),
@@ -298,9 +286,8 @@ pub(super) fn verify(
     } = catalog.get("/v1/connect/ca/roots", "", &[])?;
     let pem: String = roots.into_iter().map(|root| root.root_cert).collect();
     let verifier = Arc::new(Identity::trusting(&trust_domain, &pem));
-    // We are about to verify the certificates of proxies on both sides of the call. Pair each proxy
-    // of the called side with its `Target`, which names the service that the certificate must
-    // identify. Pair each proxy of the calling service with `None`.
+    // A called proxy comes with its target, which names the service that its certificate must
+    // identify. A calling proxy has no target.
     let caller_proxies = callers.iter().take(PROBES_MAX).map(|proxy| (proxy, None));
     let callee_proxies = callees.iter().flat_map(|Callee { target, healthy }| {
         healthy
@@ -312,6 +299,7 @@ pub(super) fn verify(
     let mut unreachable = 0;
     for (proxy, target) in caller_proxies.chain(callee_proxies) {
         let address = address_of(proxy);
+        let is_caller = target.is_none();
         let expected_service = target.map_or(calling_service, |target| &target.source.name);
         let server_name_prefix = target.map_or("", |target| &target.server_name);
         let server_name = format!("{server_name_prefix}{trust_domain}");
@@ -325,10 +313,9 @@ pub(super) fn verify(
                 unreachable += 1;
                 continue;
             }
-            // Envoy closes our test connection if its local application is not listening. That is
-            // fine for the sidecar of the calling service (`target` is `None`), because an
-            // application that only makes calls need not listen.
-            Probe::Closed if target.is_none() => continue,
+            // Envoy closes the connection if its application is not listening. That is fine for a
+            // caller, because an application that only makes calls need not listen.
+            Probe::Closed if is_caller => continue,
             Probe::Closed => {
                 "it closes the connection, as Envoy does if its application is down".to_owned()
             }

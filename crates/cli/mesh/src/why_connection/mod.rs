@@ -39,22 +39,22 @@ on as for a load balancer whose mesh_service is the source.
     ..Command::FOR_SERVERS
 };
 
-/// `why connection` connects to the proxies of a service, to verify their certificates and to ask
-/// whether they can reach their applications. It tests at most this many proxies of the calling
-/// service, and of each service or subset to which the call is routed.
+/// How many proxies are probed at most, for the calling service and for each service or subset to
+/// which the call is routed.
 const PROBES_MAX: usize = 3;
+/// The exit code if a step has found a fault.
+const EXIT_BROKEN: u8 = 2;
 
-/// Why `why connection` stops at one of the checks that it makes along the path of a call.
+/// Why the diagnosis stops at a step.
 enum StepError {
-    /// The check has found a fault that keeps the source service from calling the destination
-    /// service. The string describes the fault.
+    /// The step has found a fault that breaks the call. The string describes the fault.
     Broken(String),
     /// The command cannot tell whether the call works, for example because a request has failed.
     Unknown(Failure),
 }
 
-/// What one of the checks of `why connection` returns if it finds no fault. `result` is the input
-/// for the later checks, and `detail` is the text to show to the user.
+/// The outcome of a step that finds no fault. `result` is the input for the later steps, and
+/// `detail` is the text to show to the user.
 struct PassedStep<T> {
     result: T,
     detail: String,
@@ -64,7 +64,7 @@ struct PassedStep<T> {
 #[serde(rename_all = "PascalCase")]
 struct Report {
     steps: Vec<Step>,
-    /// The name of the last failed check in `steps`, or an empty string if all have passed.
+    /// The name of the last failed step in `steps`, or an empty string if all have passed.
     broken: &'static str,
 }
 
@@ -92,9 +92,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .and_then(|catalog| walk(&catalog, call, &mut report));
     let has_failed_step = !report.broken.is_empty();
     let verdict = match outcome {
-        // A check has failed, yet `walk` has returned `Ok`. That happens only if the calling
-        // service has no sidecar, and all other checks have passed. The call can still work if the
-        // caller is a load balancer, because a load balancer needs no sidecar.
+        // The only failed step is the source's missing sidecar, which a load balancer does not
+        // need.
         Ok(()) if has_failed_step => {
             format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
         }
@@ -107,7 +106,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let text = format!("{}\n{verdict}\n", table(&rows));
     show(console, as_json, &serde_json::json!(report), |_| text);
     if has_failed_step {
-        Err(Failure::code(2))
+        Err(Failure::code(EXIT_BROKEN))
     } else {
         Ok(())
     }
@@ -141,10 +140,7 @@ fn walk_without_sidecar(
     let outcome = source::direct_way(catalog, call)
         .and_then(|path| walk_destination(catalog, call, callers, &path, report));
     match outcome {
-        // We know that the calling service has no sidecar, and `why` says so. We went on to look
-        // for further problems at the called service, but could not finish, for example because a
-        // request failed. Return the missing sidecar as the diagnosis, which is more useful than an
-        // inconclusive result.
+        // The missing sidecar is a more useful diagnosis than an inconclusive later step.
         Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
         outcome => outcome,
     }
@@ -171,9 +167,8 @@ fn walk_destination(
         "intention",
         intentions::decide(catalog, call.source, &callees),
     )?;
-    // Finally, ask the destination's proxies whether they can reach the application behind them.
-    // Not every proxy can answer that, so finding no failure does not prove that the application
-    // works. The report therefore gets a line for this check only if it fails.
+    // Not every proxy can tell whether it reaches its application, so finding no failure proves
+    // nothing. The report therefore gets a line for this step only if it fails.
     match destination::dead_application(catalog, &tls_identity, &callees) {
         Some(why) => report.add("application", Err(StepError::Broken(why))),
         None => Ok(()),
@@ -192,9 +187,8 @@ impl Step {
 }
 
 impl Report {
-    /// Adds a line to the report that says whether the check `name` has passed or has found a
-    /// fault. If the check has passed, this returns the data that it has produced for the later
-    /// checks. Otherwise it returns the check's error.
+    /// Adds a line to the report if the step `name` has passed or found a fault. Returns the step's
+    /// result or its error.
     fn add<T>(
         &mut self,
         name: &'static str,

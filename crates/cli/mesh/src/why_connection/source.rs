@@ -1,8 +1,9 @@
 //! The first steps of `why connection`, on the side of the source, which is the calling service:
 //! whether its proxies have a route to the destination, and to which instances that route leads.
 //!
-//! The route is found by computing the proxy's configuration (its plan), as its agent would. A
-//! source may have sidecars, join the mesh natively without a proxy, or be an ingress gateway.
+//! The route, a `CallPath`, is found by computing the proxy's configuration (its plan), as its
+//! agent would. `find` tells apart three kinds of source: one that joins the mesh natively without
+//! a proxy, one with sidecars, and an ingress gateway.
 
 use std::collections::BTreeSet;
 
@@ -66,7 +67,6 @@ pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, 
 }
 
 /// Returns the path of a call from a Connect-native service, which joins the mesh without a proxy.
-/// We assume that the service routes its calls as a sidecar would.
 fn native(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepError> {
     let path = path_without_sidecar(catalog.inputs(&[]), call)?;
     let detail = format!("{} joins the mesh without a sidecar", call.source);
@@ -79,15 +79,13 @@ fn native(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepE
     })
 }
 
-/// Computes where a call goes if the calling service has no sidecar, and routes its calls itself.
-/// We assume that the service routes them as a sidecar would. So we make up a sidecar with the
-/// called service as its only upstream, and compute that sidecar's route.
+/// Computes where a call goes if the calling service routes its calls itself. We assume that it
+/// does so as a sidecar would, and make up a sidecar with the called service as its only upstream.
 fn path_without_sidecar(inputs: PlanInputs<'_>, call: Call<'_>) -> Result<CallPath, StepError> {
     let destination_name = call.destination.to_owned();
     let upstream = Upstream {
         destination_name,
-        // We only make up this sidecar in order to compute its routes. It never runs or opens a
-        // port, so any port number will do.
+        // The made-up sidecar never runs, so any port will do.
         local_bind_port: 1,
         ..Upstream::default()
     };
@@ -116,31 +114,7 @@ fn with_sidecars(
         source,
         destination,
     } = call;
-    let mut path = None;
-    let mut checked_upstreams = BTreeSet::new();
-    for CheckServiceNode { node, service, .. } in &sidecars {
-        // Most sidecars of a service have the same list of upstreams, so the set
-        // `checked_upstreams` remembers the lists that have been checked. Upstreams do not
-        // implement `Ord`, which a `BTreeSet` requires, so each list is stored as a JSON string.
-        let upstreams_as_json =
-            serde_json::to_string(&service.proxy.upstreams).map_err(|error| {
-                StepError::Unknown(Failure::of_error("Error comparing upstreams", &error))
-            })?;
-        if checked_upstreams.insert(upstreams_as_json) {
-            // The argument lists the services that `*` matches in a gateway's configuration. We are
-            // looking at a sidecar and not a gateway, so the list is empty.
-            let inputs = catalog.inputs(&[]);
-            // Compute how this sidecar of the calling service would route a call to `destination`,
-            // and fail if it has no route. In this way, the loop checks that all of the service's
-            // sidecars have a route. The later steps of `why connection` examine just one route, so
-            // `path` simply keeps the last one.
-            path = Some(path_of_sidecar(inputs, service, &node.node, destination)?);
-        }
-    }
-    // `path` is `None` if the calling service, `source`, has no sidecar. `source` is passed twice
-    // because the error message names it twice: in "... has no sidecar", and in the suggested
-    // command `why service ...`.
-    let path = path.ok_or_else(|| StepError::Broken(no_sidecar(source, source)))?;
+    let path = check_routes(catalog, call, &sidecars)?;
 
     // A sidecar's alias check fails when its application does, but that application can still call
     // others.
@@ -168,6 +142,36 @@ fn with_sidecars(
         result: Caller { proxies, path },
         detail: notes.join("; "),
     })
+}
+
+/// Checks that each of the source's `sidecars` has a route to the destination. The later steps
+/// examine just one route, so this returns the last one.
+fn check_routes(
+    catalog: &Catalog,
+    call: Call<'_>,
+    sidecars: &[CheckServiceNode],
+) -> Result<CallPath, StepError> {
+    let mut path = None;
+    let mut checked_upstreams = BTreeSet::new();
+    for CheckServiceNode { node, service, .. } in sidecars {
+        // Most sidecars have the same list of upstreams, so each list is checked only once. Lists
+        // are stored as JSON, because upstreams do not implement `Ord`.
+        let upstreams_as_json =
+            serde_json::to_string(&service.proxy.upstreams).map_err(|error| {
+                StepError::Unknown(Failure::of_error("Error comparing upstreams", &error))
+            })?;
+        if checked_upstreams.insert(upstreams_as_json) {
+            let no_wildcard_services = &[];
+            let inputs = catalog.inputs(no_wildcard_services);
+            path = Some(path_of_sidecar(
+                inputs,
+                service,
+                &node.node,
+                call.destination,
+            )?);
+        }
+    }
+    path.ok_or_else(|| StepError::Broken(no_sidecar(call.source, call.source)))
 }
 
 /// Computes a sidecar's configuration, and finds the path to `destination` in it. `node` is only
@@ -260,9 +264,8 @@ fn wildcard_services(catalog: &Catalog, gateway: &str) -> Result<Vec<String>, St
     Ok(names.into_iter().collect())
 }
 
-/// An application may call one service, such as `api`, and be routed to another, such as `api-v2`.
-/// In that case this returns ", by way of api", to be appended to the description of the route.
-/// Otherwise it returns an empty string.
+/// Returns a suffix such as ", by way of api" if the application calls `api` and is routed to
+/// another service. Otherwise returns an empty string.
 fn detour_text(path: &CallPath) -> String {
     path.through
         .as_ref()

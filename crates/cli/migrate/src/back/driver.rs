@@ -37,28 +37,22 @@ use crate::{interruptible, seconds, since};
 /// at once, and the others learn of them by gossip.
 const JOINS_MAX: usize = 32;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
-/// How many times `migrate back` restores Tribune's data into Consul before giving up.
-///
-/// Consul's servers get the data before they join the gossip pool, so that agents never see them
-/// empty. But until they join, they cannot see the agents, and may delete the agents' nodes from
-/// the catalog. The command then restores the data again to bring the nodes back, and retries the
-/// join. This limit prevents an endless loop.
+/// How many times Tribune's data is copied into Consul before giving up. A copy is repeated if
+/// Consul's servers, which cannot see the agents until they join, have deleted the agents' nodes.
 const COPIES_MAX: u32 = 3;
-/// `migrate back` starts new Consul servers, which use a different gossip port than the old Consul
-/// servers did. The new servers must not join the gossip pool until this long after the old ones
-/// have stopped.
-///
-/// The reason is that Consul 1.8.7 refuses a new port for a member until 30 s after that member has
-/// failed.
+/// How long the old Consul servers must have been stopped before the new ones join the gossip pool.
+/// The new servers use another gossip port, and Consul 1.8.7 refuses a new port for a member until
+/// 30 s after that member has failed.
 const NEW_PORT_DELAY: Duration = Duration::from_secs(33);
 /// How often a restore is tried if Consul answers 500, with `ELECTION_PAUSE` between the attempts.
 const RESTORES_MAX: u32 = 4;
 const ELECTION_PAUSE: Duration = Duration::from_secs(1);
+const CANNOT_UPDATE_CATALOG: &str = "Cannot update Consul's catalog";
 const NODES_PATH: &str = "/v1/catalog/nodes";
 const SESSIONS_PATH: &str = "/v1/session/list";
 
 struct Driver {
-    /// The directory with the file in which `migrate back` saves its progress.
+    /// The directory that holds the journal file.
     directory: Directory,
     journal: Journal,
     tribune: Tribune,
@@ -75,10 +69,8 @@ struct Driver {
     /// This field, `copied` and `copy_attempts` are not saved to disk. If the command is restarted,
     /// it therefore does not rely on restores that an earlier run has made.
     is_rehearsed: bool,
-    /// How many nodes and sessions Tribune had when we restored its snapshot into Consul. Until
-    /// Consul's servers join the gossip pool, they cannot see the agents, and may delete their
-    /// nodes and sessions. We detect that by comparing Consul's counts with these, and then restore
-    /// again.
+    /// How many nodes and sessions Tribune had when its snapshot was restored into Consul. If
+    /// Consul has fewer, it has deleted some, and the snapshot is restored again.
     copied: Option<Counts>,
     /// How many times this process has tried to restore Tribune's final snapshot into Consul.
     copy_attempts: u32,
@@ -113,13 +105,9 @@ pub(super) async fn run(
     let is_manual = false;
     let time_max = crate::timeout(flags, is_manual)?;
     let tribune = tribune.with_retries(time_max);
-    // The operator had begun to cancel the return to Consul with `-undo`, but that command was
-    // interrupted. They have since run `migrate back` without `-undo`, so they want to return to
-    // Consul after all.
-    //
-    // `Undoing` is only entered from `Copied`, where Tribune's data has been restored into Consul.
-    // So continue from `Copied`. If Consul has lost that data in the meantime,
-    // `check_consul_servers` fails below.
+    // An `-undo` was interrupted, and the operator now wants to return to Consul after all.
+    // `Undoing` is only entered from `Copied`, so continue from there. If Consul has lost the data
+    // since, `check_consul_servers` fails below.
     if journal.progress == Progress::Undoing {
         journal.progress = Progress::Copied;
         directory.store(JOURNAL, &journal)?;
@@ -179,8 +167,8 @@ fn agents_to_join(members: &[Member]) -> Vec<SocketAddr> {
         .collect()
 }
 
-/// Verifies that the Consul servers which are to take over from Tribune are ready, and saves them
-/// in `journal`, the progress file of `migrate back`. Returns the oldest Consul version among them.
+/// Verifies that Consul's servers are ready to take over, and records them in the journal. Returns
+/// the oldest Consul version among them.
 async fn check_consul_servers(
     directory: &Directory,
     journal: &mut Journal,
@@ -198,18 +186,15 @@ async fn check_consul_servers(
             consul::address(consul)
         ))
     };
-    // `migrate back` copies Tribune's data into new Consul servers, which must stay out of the
-    // agents' gossip pool until then. Fail if they have joined too early. Check this before
-    // `await_ready`, which might otherwise just time out without naming the real problem.
+    // Fail if Consul's servers have joined the gossip pool too early. Check this before
+    // `await_ready`, which might time out without naming the real problem.
     if must_be_apart && !servers::alive_in_pool(report).is_empty() {
         return Err(not_apart());
     }
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
     fresh::await_ready(consul, directory, journal, time_max).await?;
-    // Consul's servers must not join the gossip pool before they have Tribune's data, because
-    // agents would start using them. The check above looked only at Tribune's member list. Reading
-    // Consul's member list requires that Consul accepts the operator's ACL token, which
-    // `await_ready` has just ensured. So check that list too.
+    // Look for an early join in Consul's own member list too. Reading that list needs the
+    // operator's ACL token, which Consul accepts only after `await_ready`.
     if must_be_apart && !fresh::is_apart(consul, report).await? {
         return Err(not_apart());
     }
@@ -218,9 +203,7 @@ async fn check_consul_servers(
     Ok(version)
 }
 
-/// Cleans up after a successful `migrate back`. It deletes the command's progress file. It also
-/// deletes the prepared query that the command had created in Consul to recognize the restored
-/// cluster.
+/// Cleans up after a successful `migrate back`, by deleting the marker query and the journal.
 pub(super) async fn conclude(
     console: &mut Console,
     directory: &Directory,
@@ -275,12 +258,8 @@ fn incomplete_failure(error: WayBackError, progress: Progress) -> Failure {
 impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), WayBackError> {
         let mut first_join_at = None;
-        // During `migrate back`, writes fail from the moment at which Tribune is paused until
-        // Consul's servers join the gossip pool. We print the length of this outage at the end, but
-        // we know the length only if the join happens during this run of the command.
-        //
-        // This flag therefore records that this run has seen Consul's servers before their join. It
-        // stays false if an earlier run has already joined them.
+        // The length of the write outage is known only if this run of the command has seen Consul's
+        // servers before they joined the gossip pool.
         let mut has_seen_gap = false;
         loop {
             let facts = self.observe().await?;
@@ -307,9 +286,7 @@ impl Driver {
                     if let Some(joined_ms) = self.join().await {
                         self.record_join()?;
                         if has_seen_gap {
-                            let since_pause = since(self.journal.paused_ms);
-                            let gap = since_pause.saturating_sub(since(joined_ms));
-                            console.line(&format!("The gap was {}.", seconds(gap)));
+                            self.show_gap(console, joined_ms);
                         }
                         return Ok(self.finish(console).await?);
                     }
@@ -322,6 +299,13 @@ impl Driver {
                 Step::Halt(halt) => return Err(WayBackError::WithAdvice(halt.to_string())),
             }
         }
+    }
+
+    /// Prints how long writes have failed, from Tribune's pause until the join at `joined_ms`.
+    fn show_gap(&self, console: &mut Console, joined_ms: u64) {
+        let since_pause = since(self.journal.paused_ms);
+        let gap = since_pause.saturating_sub(since(joined_ms));
+        console.line(&format!("The gap was {}.", seconds(gap)));
     }
 
     async fn observe(&self) -> Result<Facts, Failure> {
@@ -392,11 +376,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Restores Tribune's final snapshot into Consul, after Tribune has stopped accepting writes.
-    ///
-    /// It then leaves a marker in Consul, in the form of a prepared query with a unique name. If
-    /// `migrate back` is interrupted and run again, the marker shows that Consul still has the
-    /// restored data.
+    /// Restores the paused Tribune's final snapshot into Consul, and then creates the marker query.
     async fn copy(&mut self, console: &mut Console) -> Result<(), Failure> {
         self.copy_attempts += 1;
         if self.copy_attempts > COPIES_MAX {
@@ -405,10 +385,8 @@ impl Driver {
             ));
         }
         if !self.is_rehearsed {
-            // This process is continuing an interrupted `migrate back`, which has already given
-            // Consul's servers the agents' gossip keys. But the operator may have restarted those
-            // servers with empty data directories in between, which loses the keys. So install them
-            // again if necessary.
+            // An earlier run has given Consul's servers the agents' gossip keys, but a restart with
+            // empty data directories would have lost those keys.
             self.adopt_pool_keys().await?;
         }
         self.forget_marker()?;
@@ -428,11 +406,9 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Sets `is_marked` to false in the progress file. Call this before each restore into Consul.
-    ///
-    /// `is_marked` means that Consul has the prepared query by which this command recognizes the
-    /// restored cluster. A restore deletes that query. If the flag stayed set, a restarted command
-    /// would look for the query in vain, and conclude that Consul's servers had been replaced.
+    /// Records in the journal that Consul has no marker query. Call this before each restore, which
+    /// deletes that query. Otherwise a restarted command would look for the query in vain, and
+    /// conclude that Consul's servers had been replaced.
     fn forget_marker(&mut self) -> Result<(), Failure> {
         if self.journal.is_marked {
             self.journal.is_marked = false;
@@ -494,13 +470,10 @@ impl Driver {
         Ok(())
     }
 
-    /// Hides Tribune's servers from Consul's agents, so that the agents will switch to Consul's
-    /// servers. It does so with an HTTP request that sets the cluster's mode to `Mode::Withdrawn`.
+    /// Hides Tribune's servers from Consul's agents, by setting `Mode::Withdrawn`.
     ///
-    /// Tribune answers that request only once all of its servers have changed their gossip tags. We
-    /// do not wait that long, but poll until the new mode is committed. The agents have no server
-    /// until the next step joins Consul's servers to the gossip pool, so that step should start as
-    /// early as possible.
+    /// Tribune answers only once all of its servers have changed their gossip tags. The agents have
+    /// no server until the next step, so this returns as soon as the new mode is committed.
     async fn withdraw(&self) -> Result<(), Failure> {
         let committed = async {
             while self.tribune.report().await?.mode != Mode::Withdrawn {
@@ -519,13 +492,11 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Asks Consul to join each address in `self.agents`, which brings Consul's servers into the
-    /// agents' gossip pool. Returns the wall-clock time at which the last of those requests
-    /// succeeded, or `None` if all failed.
+    /// Asks Consul to join each address in `self.agents`. Returns the wall-clock time of the last
+    /// successful join, or `None` if all failed.
     ///
-    /// Do not add retries here. While Consul's servers cannot see the agents, they may delete the
-    /// agents' nodes and sessions. The caller looks for such losses between attempts, and repairs
-    /// them by restoring Tribune's snapshot again. A retry here would skip that repair.
+    /// Do not add retries here. Between attempts, the caller must check whether Consul has deleted
+    /// nodes or sessions, and restore them.
     async fn join(&self) -> Option<u64> {
         let joins = self.agents.iter().map(async |address| {
             let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");
@@ -535,20 +506,19 @@ impl Driver {
     }
 
     /// Removes Tribune's servers from Consul's Raft configuration and catalog. Then checks that the
-    /// agents can reach Consul's servers, and deletes the progress file of `migrate back`.
+    /// agents can reach Consul's servers, and deletes the journal.
     async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line("Cleaning up");
-        // An earlier step has set `Mode::Withdrawn`, which tells Tribune's servers to hide from
-        // Consul's agents, but has not waited for that to take effect. If a server is still
-        // visible, set the mode again, and this time wait for the response. It arrives only once
-        // the servers are hidden.
+        // `withdraw` did not wait until Tribune's servers were hidden from the agents. If one is
+        // still visible, set the mode again, because the response arrives only once all are hidden.
         if target::is_offered(&self.tribune.report().await?) {
             self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         }
         self.remove_tribune_peers().await?;
         let servers = reach::raft_servers(&self.consul).await?;
         let port = self.journal.gossip_port;
-        self.replace_servers_in_catalog(&servers).await?;
+        self.register_consul_servers(&servers).await?;
+        self.deregister_tribune_servers().await?;
         console.line("Checking that agents reach Consul's servers");
         let consul = &self.consul;
         let observer = &self.tribune.client;
@@ -588,11 +558,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Registers Consul's servers as the service `consul`, and deregisters Tribune's servers, which
-    /// the restored catalog lists there. Consul's leader would add its own servers only after a
-    /// minute, and would never remove Tribune's.
-    async fn replace_servers_in_catalog(&self, servers: &Servers) -> Result<(), Failure> {
-        let error_prefix = "Cannot update Consul's catalog";
+    /// Registers Consul's servers as the service `consul`, which Consul's leader would do only
+    /// after a minute.
+    async fn register_consul_servers(&self, servers: &Servers) -> Result<(), Failure> {
         for (name, address) in servers {
             let registration = ServerRegistration {
                 node: name,
@@ -603,13 +571,18 @@ impl Driver {
                     port: address.port(),
                 },
             };
-            let body = serde_json::to_vec(&registration).map_err(failed(error_prefix))?;
+            let body = serde_json::to_vec(&registration).map_err(failed(CANNOT_UPDATE_CATALOG))?;
             self.consul
                 .put("/v1/catalog/register", body)
                 .await
-                .map_err(failed(error_prefix))?;
+                .map_err(failed(CANNOT_UPDATE_CATALOG))?;
         }
+        Ok(())
+    }
 
+    /// Deregisters Tribune's servers from the service `consul`, where the restored catalog lists
+    /// them. Consul's leader would never remove them.
+    async fn deregister_tribune_servers(&self) -> Result<(), Failure> {
         let tribune_agents = self.tribune.report().await?.tribune_agents;
         let path = format!("/v1/catalog/service/{SERVER_SERVICE}");
         let instances: Vec<ServerInstance> = consul::read(&self.consul, &path).await?;
@@ -621,11 +594,11 @@ impl Driver {
                 node,
                 service_id: SERVER_SERVICE,
             };
-            let body = serde_json::to_vec(&service).map_err(failed(error_prefix))?;
+            let body = serde_json::to_vec(&service).map_err(failed(CANNOT_UPDATE_CATALOG))?;
             self.consul
                 .put("/v1/catalog/deregister", body)
                 .await
-                .map_err(failed(error_prefix))?;
+                .map_err(failed(CANNOT_UPDATE_CATALOG))?;
         }
         Ok(())
     }

@@ -1,8 +1,10 @@
-//! `migrate back` returns a cluster from Tribune to Consul, by restoring Tribune's data into newly
-//! started Consul servers. This file checks that those servers are healthy, empty and apart from
-//! the agents' gossip pool, and gets access to them.
+//! Checks the newly started Consul servers into which `migrate back` restores Tribune's data. They
+//! must stay *apart* from the agents' gossip pool until then, or agents would use them while empty.
 //!
-//! `journal` is the saved progress of the command, and `report` is Tribune's view of the migration.
+//! `await_ready` waits until they are healthy and accept the operator's token. `adopt` then checks
+//! their settings and their emptiness, and records them in `journal`, the command's saved progress.
+//! `report` is Tribune's view of the migration. The *marker* is a prepared query that the command
+//! creates in Consul after a restore.
 //!
 //! Invariant: no token is written to their configuration files. The bootstrap token of their empty
 //! cluster is used once, to add the operator's token, and the restore then removes it.
@@ -30,8 +32,7 @@ use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 /// A KV key that reserves the newly started Consul servers for one migration. Only the `migrate
 /// back` that creates the key may restore a snapshot into them. The restore removes the key.
 const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";
-/// An empty list, for calls to `servers::probe`. That function takes the names of the servers whose
-/// machines are known to be powered off.
+/// Tells `servers::probe` that no server's machine is known to be powered off.
 const NONE_SWITCHED_OFF: &[String] = &[];
 
 const STATUS_FORBIDDEN: u16 = 403;
@@ -44,9 +45,8 @@ pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<boo
     Ok(!sees_pool(consul).await? && servers::alive_in_pool(report).is_empty())
 }
 
-/// `migrate back` keeps the newly started Consul servers out of the agents' gossip pool until they
-/// have Tribune's data. Returns true if the server behind `consul` has had contact with that pool.
-/// That is the case if its member list contains a client agent or a Tribune node.
+/// Returns true if the server behind `consul` has had contact with the agents' gossip pool, so that
+/// its member list contains a client agent or a Tribune node.
 async fn sees_pool(consul: &Client) -> Result<bool, Failure> {
     let is_foreign = |member: &Member| !member.is_server() || member.has_tribune_tag();
     Ok(consul::members(consul).await?.iter().any(is_foreign))
@@ -72,12 +72,8 @@ pub(super) async fn find(
         .filter(|member| member.is_server() && member.port == gossip_port)
         .filter_map(|member| Some((member.name.clone(), member.raft_address()?)))
         .collect_map();
-    // We are searching for running Consul servers. `new_servers` has those that Consul itself has
-    // listed, but that request may have failed. So we also try `old_servers`, the addresses that
-    // Consul's servers had before the migration to Tribune.
-    //
-    // Anything that answers at such an address is taken for a Consul server. So skip the addresses
-    // of Tribune's servers, and those that we have already found.
+    // Whatever answers at an old server's address is taken for a Consul server. So skip the
+    // addresses of Tribune's servers, and those that Consul has already listed.
     let is_unaccounted_for = |address: SocketAddr| {
         !servers::is_tribune(report, address)
             && !new_servers.values().any(|other| *other == address)
@@ -95,11 +91,8 @@ pub(super) async fn find(
         .collect_map())
 }
 
-/// `migrate back` returns a datacenter to Consul. `new_servers` are the Consul servers that the
-/// operator has started for that purpose. Returns a warning if any of them is not running.
-///
-/// The command prints the warning when it resumes an interrupted run that has already paused
-/// Tribune's writes. Waiting for a stopped server would then prolong the outage.
+/// Returns a warning if one of the new Consul servers is not running. While Tribune's writes are
+/// paused, waiting for such a server prolongs the outage.
 pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
     let mut absent = servers::probe(new_servers, NONE_SWITCHED_OFF).await;
     absent.retain(|_, liveness| *liveness != Liveness::Running);
@@ -151,8 +144,7 @@ pub(super) async fn await_ready(
     }
 }
 
-/// Returns true if Consul refuses the operator's ACL token. The Consul servers for `migrate back`
-/// start without any data, so they usually do not know that token until we create it there.
+/// Returns true if Consul refuses the operator's ACL token, as an empty cluster usually does.
 async fn needs_token(consul: &Client) -> bool {
     consul
         .get("/v1/acl/policies")
@@ -160,12 +152,8 @@ async fn needs_token(consul: &Client) -> bool {
         .is_err_and(|error| error.status() == Some(STATUS_FORBIDDEN))
 }
 
-/// Bootstraps the ACL system of the newly started Consul cluster, and tries to add the operator's
-/// token to it.
-///
-/// The caller polls until Consul accepts that token, so it checks again after this function
-/// returns. `Ok` means only that polling should continue. It holds a message for the operator,
-/// which the caller shows if it runs out of time.
+/// Bootstraps Consul's ACL system, and tries to add the operator's token to it. `Ok` means that the
+/// caller should poll again, and holds the reason to show if time runs out.
 async fn add_token(
     consul: &Client,
     directory: &Directory,
@@ -194,16 +182,13 @@ async fn add_token(
             directory.store(JOURNAL, journal)?;
             token.secret
         }
-        // We tried to bootstrap Consul's ACL system in order to create the operator's token there.
-        // Consul has refused, but it turns out to accept the operator's token already, so there is
-        // no need to create it. This happens if Consul's configuration has the operator's token as
-        // its initial management token, which a newly elected leader creates by itself.
+        // Consul accepts the operator's token after all. That happens if it is the configured
+        // initial management token, which a newly elected leader creates by itself.
         Err(error) if error.status() == Some(STATUS_FORBIDDEN) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
         Err(error) if error.status() == Some(STATUS_FORBIDDEN) => match &journal.bootstrap_token {
-            // An earlier attempt has already bootstrapped the ACL system, and saved the bootstrap
-            // token. Use that token.
+            // An earlier attempt has bootstrapped the ACL system, and saved the bootstrap token.
             Some(secret) => secret.clone(),
             None => {
                 return Err(Failure::text(format!(
@@ -214,9 +199,7 @@ async fn add_token(
                 )));
             }
         },
-        // The ACL bootstrap has failed with an error that may be temporary, for example because
-        // Consul has no leader yet. Return `Ok`, so that the caller tries again instead of giving
-        // up.
+        // The bootstrap may succeed later, for example once Consul has a leader.
         Err(error) => return Ok(error.to_string()),
     };
 
@@ -229,16 +212,14 @@ async fn add_token(
         .token(bootstrap_token)
         .await;
     added.map_err(failed(cannot))?;
-    // We needed the bootstrap token only to create the operator's token. It will stop working when
-    // `migrate back` replaces Consul's data with Tribune's. Remove it from the saved progress, so
-    // that a later run of the command does not try to use it.
+    // The restore will invalidate the bootstrap token, so a later run must not try to use it.
     journal.bootstrap_token = None;
     directory.store(JOURNAL, journal)?;
     Ok("it does not accept your token yet".to_owned())
 }
 
-/// Checks the Consul servers that are to take over from Tribune, and records them in `journal`, the
-/// saved progress of `migrate back`. Returns the oldest Consul version among them.
+/// Checks the new Consul servers, and records them in `journal`. Returns the oldest Consul version
+/// among them.
 ///
 /// Servers that are not in `journal` yet must be empty, or this fails.
 pub(super) async fn adopt(
@@ -252,23 +233,20 @@ pub(super) async fn adopt(
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
-    // If `migrate back` has already copied Tribune's data to Consul, we must be talking to the very
-    // servers that received the data. Fail if their Raft ids are not the recorded ones, or if they
-    // have lost the data.
+    // Once Tribune's data has been copied, only the very servers that received it may continue.
     if journal.progress.may_be_in_pool() {
-        let have_copy = were_recorded && have_data(consul, report, journal).await?;
-        if !have_copy {
-            // These Consul servers do not have the data that we copied, so return an error. Its
-            // message tells the operator how to go back to Tribune. That normally needs `-force` if
-            // Consul's servers have joined the gossip pool, because they may have accepted writes.
-            // If we cannot find out whether they have joined, assume that they have.
+        let are_right_servers = were_recorded && can_continue_with(consul, report, journal).await?;
+        if !are_right_servers {
+            // If it is unknown whether the servers have joined the gossip pool, assume that they
+            // have. They may have accepted writes then, so the undo normally needs `-force`.
             let is_apart = is_apart(consul, report).await.unwrap_or(false);
             return Err(wrong_servers(report, journal, is_apart));
         }
     }
     if !were_recorded {
         check_settings(consul, tribune, journal).await?;
-        claim(consul, &raft, &journal.id).await?;
+        check_empty(consul, &raft).await?;
+        claim(consul, &journal.id).await?;
     }
 
     journal.server_ids = raft
@@ -291,9 +269,8 @@ pub(super) async fn adopt(
     oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later").into())
 }
 
-/// `migrate back` copies Tribune's data into new Consul servers. This builds the error for a later
-/// run of the command whose `-http-addr` leads to Consul servers without that data, for example
-/// because they have been wiped.
+/// Builds the error for an `-http-addr` that leads to Consul servers without the copied data, for
+/// example because they have been wiped.
 fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> WayBackError {
     let contact = if is_apart {
         Contact::Apart
@@ -310,9 +287,8 @@ fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> WayB
     ))
 }
 
-/// `migrate back` returns a datacenter to freshly started Consul servers. This checks that those
-/// servers have the same datacenter name as Tribune, and have ACLs enabled if Tribune does. It also
-/// checks that they use the configuration file that `migrate back -prepare` has written for them.
+/// Checks that Consul's servers have Tribune's datacenter name, have ACLs enabled if Tribune does,
+/// and use the configuration file from `migrate back -prepare`.
 async fn check_settings(
     consul: &Client,
     tribune: &AgentInfo,
@@ -347,9 +323,8 @@ async fn check_settings(
     } else {
         Vec::new()
     };
-    // Consul's gossip keyring must contain only the temporary key that `migrate back -prepare` has
-    // generated. If no key was generated, the keyring must be empty. `Option::as_slice` gives a
-    // slice of one key or none, which covers both cases.
+    // Consul's gossip keyring must have only the temporary key from `-prepare`, or be empty if
+    // there is no such key.
     if keys.as_slice() != journal.temporary_key.as_slice() {
         return Err(Failure::text(
             "Consul's servers do not have the gossip key from -prepare. Stop them, and start \
@@ -359,23 +334,15 @@ async fn check_settings(
     Ok(())
 }
 
-/// Returns true if `migrate back` can continue with these Consul servers. Normally they must have
-/// the data that the command has restored into them from Tribune. But if a restore was interrupted,
-/// it is enough that they have not joined the gossip pool. No agent has used them then, so
-/// restoring again loses nothing.
-async fn have_data(
+/// Returns true if Consul's servers have the copied data, or can safely be given it again.
+async fn can_continue_with(
     consul: &Client,
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // We are deciding whether `migrate back` may continue with these Consul servers. After
-    // restoring Tribune's data into them, it creates a prepared query there as a marker. So we
-    // normally require that marker.
-    //
-    // But the command sometimes repeats the restore, which wipes out the marker, and it may be
-    // killed before it creates a new one. In that case we continue without the marker, provided
-    // that the servers have not joined the gossip pool. It does not matter what data they have,
-    // because the restarted command restores Tribune's data once more before they join.
+    // A repeated restore deletes the marker query, and the command may be killed before it creates
+    // a new one. That is harmless if the servers are still apart from the gossip pool: no agent has
+    // used them, and Tribune's data is restored once more before they join.
     let was_repeat_interrupted = !journal.is_marked && journal.progress == Progress::Copied;
     if was_repeat_interrupted && is_apart(consul, report).await? {
         return Ok(true);
@@ -383,9 +350,8 @@ async fn have_data(
     marker::exists(consul, &journal.id).await
 }
 
-/// Fails if the `retry_join` setting of a newly started Consul server could bring that server into
-/// the agents' gossip pool. The server is still empty, and the agents would start to use it before
-/// Tribune's data has been restored into it.
+/// Fails if the `retry_join` setting of a new Consul server could bring it into the agents' gossip
+/// pool too early.
 ///
 /// Only the server at `-http-addr` is checked, because the HTTP APIs of the others may not be
 /// reachable.
@@ -411,9 +377,7 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
     )))
 }
 
-/// The new Consul servers for `migrate back` must not join the agents' gossip pool before they have
-/// Tribune's data. `entry` is an address from the `retry_join` setting of such a server. Returns
-/// true if an agent of that pool might listen at the address.
+/// Returns true if an agent might listen at `entry`, an address from a new server's `retry_join`.
 ///
 /// An address without a port is harmless. Consul adds the server's own gossip port to it (observed
 /// with 1.8.7), and `migrate back` has given the server a port that no agent uses.
@@ -426,9 +390,8 @@ fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     has_other_port && !is_bare_address && !own_hosts.contains(&host.trim_matches(['[', ']']))
 }
 
-/// Fails if Consul's cluster has any KV keys, or any nodes besides its own servers. Otherwise it
-/// reserves the cluster for the migration `id`.
-async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<(), Failure> {
+/// Fails if Consul's cluster has KV keys besides the claim, or nodes besides its own servers.
+async fn check_empty(consul: &Client, raft: &RaftConfiguration) -> Result<(), Failure> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Node {
@@ -463,10 +426,13 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
             listed(existing_data)
         )));
     }
+    Ok(())
+}
 
-    // Mark this Consul cluster as being in use by our migration, by writing our `id` to a KV key.
-    // Another `migrate back` may try the same at the same time. With `cas=0`, Consul writes the key
-    // only if it does not exist yet, so reading the key back shows which command was first.
+/// Reserves Consul's cluster for the migration `id`, or fails if another migration was first.
+async fn claim(consul: &Client, id: &str) -> Result<(), Failure> {
+    // With `cas=0`, Consul writes the key only if it does not exist yet. So reading the key back
+    // shows which command was first.
     let cannot = "Cannot write to Consul";
     consul
         .put(CLAIM_PATH, id.to_owned())

@@ -96,16 +96,19 @@ If the command is interrupted, run it again to continue, or add -undo.
 /// The lowest gossip port that `migrate back` picks for the Consul servers that it prepares. It is
 /// close to Consul's default ports, but not one of them.
 const GOSSIP_PORT_MIN: u16 = 8311;
-/// The upper end of the range of gossip ports that `migrate back` prefers for Consul's new servers.
-///
-/// By default, the command picks a higher port than any in this range that a pool member is known
-/// to use or to have used. An old port must not be reused, because an agent may still be trying to
-/// join it. That agent would bring the new servers into the pool before they have any data.
+/// The upper end of the range in which `migrate back` usually picks the new servers' gossip port.
 const GOSSIP_PORT_USUAL_MAX: u16 = 8399;
 const JOURNAL: &str = "back.journal";
 /// The configuration file for Consul's servers. Its name sorts last, because Consul reads the files
 /// of a directory in the order of their names, and later files override earlier ones.
 const EXTRA_FILE: &str = "zz-back.json";
+
+const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
+    does not answer. To give up an unfinished move, use `migrate run -undo`";
+
+const MAY_HAVE_WRITES: &str = "Consul's servers have joined the pool or do not answer, so they may \
+    have accepted writes. Start them, and finish the way back without -undo. If they are lost, add \
+    -force: Tribune then serves without those writes";
 
 /// What `migrate back` keeps on disk, so that it can continue after it was killed.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -122,19 +125,13 @@ struct Journal {
     /// The ACL bootstrap token of the new Consul cluster, if this command has bootstrapped its ACL
     /// system.
     bootstrap_token: Option<String>,
-    /// The Consul servers that are to take over from Tribune, and that `migrate back -undo` has to
-    /// stop. This is empty until `migrate back` has found and checked them, or the undo has
-    /// searched for them.
+    /// The new Consul servers, which `-undo` has to stop. Empty until the command has checked them,
+    /// or the undo has searched for them.
     servers: Servers,
-    /// The Raft ids of the Consul servers that are to take over from Tribune. Restoring Tribune's
-    /// snapshot overwrites their data, so `migrate back` first checks that they are empty. It saves
-    /// the ids once that check has passed, so that a later run can recognize the servers and skip
-    /// the check.
+    /// The Raft ids of the new Consul servers, saved once they were found empty. A later run
+    /// recognizes the servers by these ids, and skips that check.
     server_ids: Vec<String>,
-    /// After restoring Tribune's data into Consul, `migrate back` creates a prepared query there,
-    /// by which it later recognizes that the data has arrived. This field is true once that query
-    /// has been created.
-    ///
+    /// True if Consul has the marker, a prepared query that shows that Tribune's data has arrived.
     /// It is set to false before each restore, because a restore deletes the query.
     #[serde(default)]
     is_marked: bool,
@@ -142,8 +139,7 @@ struct Journal {
     /// cleanup then remains.
     #[serde(default)]
     is_verified: bool,
-    /// The wall-clock time at which `migrate back` made Tribune refuse writes, in order to take its
-    /// final snapshot. It is used to tell the operator how long the outage lasted.
+    /// The wall-clock time at which Tribune was made to refuse writes, which began the outage.
     paused_ms: u64,
     progress: Progress,
 }
@@ -167,10 +163,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         if flags.bool("prepare") {
             return prepare(console, flags, &directory, journal, &tribune, &report).await;
         }
-        // True if the datacenter has already been handed back to Consul. Tribune's servers have
-        // then stopped advertising themselves as servers (`Mode::Withdrawn`), and Consul's servers
-        // are alive in the gossip pool.
-        let has_returned =
+        let has_consul_taken_over =
             report.mode == Mode::Withdrawn && !servers::alive_in_pool(&report).is_empty();
         match journal {
             Some(journal) if flags.bool("undo") => {
@@ -178,42 +171,31 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            // An earlier run of this command has handed the datacenter back to Consul, and has
-            // verified that the agents reach Consul's servers. Only the cleanup is left.
-            //
-            // The guard `has_returned` confirms that those servers are still alive in the gossip
-            // pool. If they have been restarted without their data since, they have forgotten the
-            // pool, and the next arm handles that.
-            Some(journal) if journal.is_verified && has_returned => {
+            // Only the cleanup is left. If Consul's servers have lost their data since they were
+            // verified, they have also forgotten the gossip pool, and the next arm applies.
+            Some(journal) if journal.is_verified && has_consul_taken_over => {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
             Some(journal) => driver::run(console, flags, directory, journal, tribune, consul).await,
-            // There is no progress file (`journal`), and Consul's servers are serving the
-            // datacenter. So an earlier `migrate back` has finished, and has deleted the file.
-            None if has_returned && !flags.bool("undo") => {
+            // An earlier `migrate back` has finished, and has deleted its journal.
+            None if has_consul_taken_over && !flags.bool("undo") => {
                 consul::confirm_leader(&consul)
                     .await
                     .map_err(failed(NO_CONSUL_LEADER))?;
                 console.line("Consul's servers serve the datacenter. There is nothing to do.");
                 Ok(())
             }
-            // The operator asks to cancel the move back to Consul (`-undo`), but there is no
-            // progress file, and Tribune already accepts writes. An earlier `-undo` may have been
-            // interrupted in its last step. That step waits until Consul's client agents can use
-            // Tribune's servers again. Repeat it before reporting success.
+            // An earlier `-undo` may have been interrupted in its last step, the wait until
+            // Consul's agents can see one of Tribune's servers. Repeat that wait.
             None if report.mode == Mode::Serving && flags.bool("undo") => {
                 tribune
                     .believable_report(|report| report.has_leader)
                     .await?;
-                // `migrate back` may have hidden Tribune's servers from Consul's agents. Wait until
-                // at least one of the servers is visible to those agents.
                 tribune.await_offer().await?;
                 console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
                 Ok(())
             }
-            // Tribune refuses writes, but this directory has no progress file of `migrate back`. So
-            // something else has paused Tribune, such as a migration that was started from another
-            // directory.
+            // Something else has paused Tribune, such as a migration from another directory.
             None if report.mode != Mode::Serving => Err(Failure::text(not_serving(&report))),
             None => Err(Failure::text(
                 "No way back is under way in this directory. Begin one with -prepare",
@@ -246,9 +228,6 @@ impl WayBackError {
     }
 }
 
-const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
-    does not answer. To give up an unfinished move, use `migrate run -undo`";
-
 /// Returns the error message for a Tribune cluster that refuses writes.
 ///
 /// The usual cause is an unfinished migration. But the setting `start_in_standby` also makes
@@ -266,19 +245,13 @@ fn not_serving(report: &ModeReport) -> String {
     )
 }
 
-/// Fails if `migrate back`, which moves the datacenter from Tribune to Consul, has begun to pause
-/// Tribune's writes, and Consul has not taken over yet. A migration from Consul to Tribune must not
-/// start then. Consul may not have Tribune's latest data yet, and that migration would overwrite
-/// Tribune's data with Consul's.
+/// Fails if `migrate back` has begun to pause Tribune's writes, and Consul has not taken over yet.
+/// A migration to Tribune would then overwrite Tribune's data with Consul's, which may be older.
 pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
     match directory
         .load::<Journal>(JOURNAL)?
         .map(|journal| journal.progress)
     {
-        // A new migration would overwrite Tribune's data with Consul's. That must not happen while
-        // `migrate back` is halfway through copying the data in the other direction. Allow it if
-        // there is no `migrate back` at all (`None`), if that command has not paused Tribune yet
-        // (`Prepared`), or if Consul has already taken over with the current data (`Joined`).
         None | Some(Progress::Prepared | Progress::Joined) => Ok(()),
         Some(Progress::Pausing | Progress::Copied | Progress::Undoing) => Err(Failure::text(
             "A way back is under way. Continue it with `migrate back`, or give it up with \
@@ -287,10 +260,8 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
     }
 }
 
-/// Cleans up after a `migrate back` that handed the datacenter to Consul, but was interrupted
-/// before its own cleanup. This deletes that command's progress file, and the prepared query that
-/// it created in Consul as a record of its restore. Both are obsolete once a new migration to
-/// Tribune starts.
+/// Deletes the journal and the marker query of a `migrate back` that handed the datacenter to
+/// Consul, but was interrupted before its cleanup. A new migration to Tribune makes both obsolete.
 pub(crate) async fn forget_if_joined(
     directory: &Directory,
     consul: &Client,
@@ -304,14 +275,11 @@ pub(crate) async fn forget_if_joined(
     }
 }
 
-/// Asks a Tribune server whether its cluster accepts writes, and which servers are in its gossip
-/// pool.
+/// Asks a Tribune server for its mode, and for the servers in its gossip pool.
 ///
-/// A server without a leader may be out of date, and claim that Tribune is in charge although
-/// Consul has taken over. We might then overwrite Consul's newer data with Tribune's. So once
-/// `progress` shows that the data has been copied to Consul, this function accepts such a claim
-/// only from a server that has a leader. If `tribune` has retries enabled, it waits for a leader
-/// before it fails.
+/// Once the data has been copied to Consul, only a server with a leader is believed that Tribune is
+/// in charge. An outdated answer could make us overwrite Consul's newer data. If `tribune` has
+/// retries enabled, this waits for a leader before it fails.
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
     tribune
         .believable_report(|report| decision::can_believe(report, progress))
@@ -323,9 +291,8 @@ async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Resul
     let mut clients: SortedSet<_> = report.tribune_agents.iter().collect();
     clients.retain(|name| report.servers.iter().all(|server| server.name != **name));
     if !clients.is_empty() {
-        // `clients` holds the Tribune agents that `report.servers` does not list. Some of them may
-        // be former Tribune servers rather than client agents. So remove every name from `clients`
-        // that gossip shows with the role of a server.
+        // A Tribune agent that `report.servers` does not list may be a former server rather than a
+        // client. Its gossip role tells which.
         for member in consul::members(&tribune.client).await? {
             if member.is_server() {
                 clients.remove(&member.name);
@@ -356,9 +323,8 @@ async fn refuse_running_consul_servers(flags: &Parsed, report: &ModeReport) -> R
     )))
 }
 
-/// Returns the oldest Consul version that any of `members` runs. If none of them runs Consul, there
-/// is no version to restrict us, so this returns `ConsulVersion::NEWEST`, a placeholder that
-/// supports every feature.
+/// Returns the oldest Consul version that any of `members` runs. If none runs Consul, returns
+/// `ConsulVersion::NEWEST`, which supports every feature.
 fn oldest_consul_version(members: &[consul::Member], report: &ModeReport) -> ConsulVersion {
     members
         .iter()
@@ -377,9 +343,8 @@ fn show_losses(console: &mut Console, losses: &[String]) {
     }
 }
 
-/// Runs `migrate back -prepare`, the first step of returning from Tribune to Consul. It checks that
-/// the migration can begin, and lists the data that Consul cannot store. It then writes the
-/// command's progress file, and a configuration file for Consul's servers.
+/// `migrate back -prepare`: checks that the migration can begin, and lists the data that Consul
+/// cannot store. It then writes the journal, and a configuration file for Consul's servers.
 async fn prepare(
     console: &mut Console,
     flags: &Parsed,
@@ -422,9 +387,8 @@ async fn prepare(
         .chain(members.iter().map(|member| member.port))
         .collect_set();
     let gossip_port = choose_port(flags.given("gossip-port"), &used_ports)?;
-    // If gossip is encrypted, Consul's servers start with `temporary_key`, and `migrate back` later
-    // replaces it with the agents' keys. Make sure that the servers save their keyring to disk.
-    // Otherwise a restart would bring back the temporary key, and cut them off from the agents.
+    // Consul's servers must save their keyring to disk. Otherwise a restart would bring back the
+    // temporary gossip key, and cut them off from the agents.
     let disable_keyring_file = temporary_key.is_some().then_some(false);
     let settings = Settings {
         data_dir,
@@ -439,30 +403,7 @@ async fn prepare(
         encrypt: temporary_key.clone(),
     };
 
-    // Have Tribune announce by gossip that the old Consul servers have stopped, or the agents would
-    // keep trying to reach them. We have checked above that none of the servers in
-    // `report.consul_servers` is running.
-    //
-    // The announcement is part of the request that sets Tribune's mode. We pass `Mode::Serving`,
-    // which Tribune already has, so the mode does not change.
-    let failed_servers = report
-        .consul_servers
-        .iter()
-        .map(|server| server.name.clone());
-    tribune.set(Mode::Serving, failed_servers.collect()).await?;
-    // The new Consul servers will use a different gossip port than the Consul servers that Tribune
-    // once replaced. Consul's agents refuse a new port for a member until that member has been
-    // marked as failed for some time (`NEW_PORT_DELAY`). Record when the replaced servers were
-    // marked as failed, so that we can wait long enough.
-    //
-    // If the gossip pool still lists those servers, the request above has just marked them, so use
-    // the current time. Otherwise use the time that `migrate run` saved when it stopped them, if
-    // there is one.
-    let stopped_ms = match crate::run::last_stop_ms(directory)? {
-        Some(last_stop_ms) if report.consul_servers.is_empty() => last_stop_ms,
-        _ => wall_ms(),
-    };
-
+    let stopped_ms = announce_old_servers_stopped(directory, tribune, report).await?;
     let journal = Journal {
         id,
         temporary_key,
@@ -474,6 +415,26 @@ async fn prepare(
     directory.write(EXTRA_FILE, indented(&settings, "  ")?.as_bytes())?;
     show_next_steps(console, directory, &settings, &info);
     Ok(())
+}
+
+/// Has Tribune announce by gossip that the old Consul servers have stopped, so that the agents stop
+/// calling them. Returns the wall-clock time from which the wait for the new gossip port counts.
+async fn announce_old_servers_stopped(
+    directory: &Directory,
+    tribune: &Tribune,
+    report: &ModeReport,
+) -> Result<u64, Failure> {
+    let failed_servers = report
+        .consul_servers
+        .iter()
+        .map(|server| server.name.clone());
+    // The announcement is part of the request that sets the mode, which is `Serving` already.
+    tribune.set(Mode::Serving, failed_servers.collect()).await?;
+    match crate::run::last_stop_ms(directory)? {
+        // The pool no longer lists the old servers, so use the time that `migrate run` has saved.
+        Some(last_stop_ms) if report.consul_servers.is_empty() => Ok(last_stop_ms),
+        _ => Ok(wall_ms()),
+    }
 }
 
 /// The content of the configuration file that `-prepare` writes for Consul's servers.
@@ -493,23 +454,16 @@ struct Ports {
     serf_lan: u16,
 }
 
-/// Chooses a gossip port for Consul's new servers. It must not be in `used`, the ports that members
-/// of the gossip pool use or have used, because an agent may still try to join such a port. That
-/// agent would pull the new servers into the pool while they are still empty, and applications
-/// would then read an empty catalog and KV store.
+/// Chooses a gossip port for Consul's new servers that is not in `used`, the ports that pool
+/// members use or have used. An agent may still try to join such a port, and would pull the new
+/// servers into the pool while they are empty.
 fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure> {
     let is_new = |port: &u16| *port > 0 && !used.contains(port);
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
         None => {
-            // Choose a gossip port for Consul's new servers. `used` has the ports that members of
-            // the gossip pool are known to use or to have used. Each run of `migrate back` normally
-            // picks a higher port than the previous one, so search upwards from the highest port in
-            // `used` that such a run may have picked.
-            //
-            // A lower port may have been picked by an earlier run, even if it is not in `used`. An
-            // agent's `retry_join` may still name that port, and would pull the new servers into
-            // the pool before they have any data.
+            // Search upwards from the highest port that an earlier `migrate back` may have picked.
+            // A lower port may still be in an agent's `retry_join`, even if it is not in `used`.
             let last = used
                 .range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX)
                 .next_back();
@@ -547,14 +501,8 @@ fn show_next_steps(
     }
 }
 
-const MAY_HAVE_WRITES: &str = "Consul's servers have joined the pool or do not answer, so they may \
-    have accepted writes. Start them, and finish the way back without -undo. If they are lost, add \
-    -force: Tribune then serves without those writes";
-
-/// Finds out from Tribune's member list whether agents may have used a Consul server. Returns
-/// `Contact::Joined` if the list has any live Consul server, or has one of `new_servers` even as a
-/// failed member. Otherwise returns `Contact::Silent`, which means that there is no sign of such a
-/// server.
+/// Finds out from Tribune's member list whether agents may have used a Consul server. A live Consul
+/// server counts as `Joined`, and so does one of `new_servers` that has failed.
 fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
     let mut servers_in_pool = report.consul_servers.iter();
     if servers_in_pool.any(|server| server.alive || new_servers.contains_key(&server.name)) {
@@ -598,69 +546,39 @@ async fn undo(
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
-    // We are about to cancel the move back to Consul, and let this Tribune cluster serve Consul's
-    // agents again. In `Mode::Withdrawn`, this cluster is hidden from those agents. If the gossip
-    // pool has a second Tribune cluster that is configured to serve them, they might end up using
-    // that one instead of ours. So fail if such a cluster exists.
-    //
-    // In any other mode, the agents are still using this cluster, so the check is not needed.
+    // A withdrawn cluster is hidden from Consul's agents, so they might end up using a second
+    // Tribune cluster in the pool. In the other modes, they are still using this one.
     if report.mode == Mode::Withdrawn {
         tribune.refuse_other_clusters().await?;
     }
 
-    // Find out whether Consul's servers have joined the agents' gossip pool, because they may have
-    // accepted writes if so. Ask the servers themselves. If they do not answer, look for them in
-    // Tribune's member list.
+    // Consul's servers may have accepted writes if they have joined the gossip pool. If they do not
+    // answer, look for them in Tribune's member list.
     let contact = match fresh::is_apart(consul, &report).await {
         Ok(true) => Contact::Apart,
         Ok(false) => Contact::Joined,
         Err(_) => contact_in_pool(&report, &journal.servers),
     };
     check_undo(flags, report.mode, contact, journal.progress)?;
-    // Each `migrate back` gives Consul's servers a fresh gossip port, so that no agent finds them
-    // while they are empty. But Consul refuses a new port for a member until 30 s after that member
-    // has failed, so the command has to wait. It may count that wait from the saved time at which
-    // the migration to Tribune stopped Consul's servers.
-    //
-    // If those servers may have been in the gossip pool again since then, the saved time is too
-    // early. Delete it, so that the next `migrate back` waits for the full time.
+    // If Consul's servers may have been in the gossip pool again, their saved stop time is too
+    // early. Delete it, so that the next `migrate back` waits in full until agents accept a new
+    // gossip port.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
-    // `migrate back -undo` returns to Tribune's data, which would discard any write that Consul has
-    // accepted. At the stage `Copied` (Consul has received Tribune's data), the command may
-    // therefore refuse to go on if it cannot reach Consul's servers to rule out such writes.
-    //
-    // We have passed that check, and are about to stop those servers. If the command is interrupted
-    // after that, a second run would find them unreachable, and might refuse. So change the stage
-    // to `Undoing`, which tells the second run that we have stopped them ourselves.
+    // At the stage `Copied`, an undo may refuse to go on if Consul's servers do not answer.
+    // `Undoing` tells a second run that we have stopped them ourselves.
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
-    // `migrate back` saves the Raft ids of the new Consul servers once it has checked that those
-    // servers are empty. If no ids are saved, it never got that far, and `journal.servers` may be
-    // incomplete. In that case, search for running Consul servers, so that we stop all of them.
+    // Without saved Raft ids, Consul's servers were never checked, and `journal.servers` may be
+    // incomplete. Search for running ones, so that all of them are stopped.
     if journal.server_ids.is_empty() {
         let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
         journal.servers.extend(found);
     }
-    // We are about to stop Consul's servers and return to Tribune's data. Until they have stopped,
-    // one of them could still join the gossip pool and accept writes, which would then be lost. So
-    // we keep checking whether the pool's member list shows any Consul server as alive.
-    //
-    // A server could also join and then stop between two checks. To notice that, we also look for
-    // the names from `watched` in the list, even as failed members. Names that the list already has
-    // are left out of `watched`, because they may belong to old, failed servers.
-    let mut watched = journal.servers.clone();
-    watched.retain(|name, _| {
-        report
-            .consul_servers
-            .iter()
-            .all(|in_pool| in_pool.name != *name)
-    });
-    // `journal.servers` lists the Consul servers that we stop below. Add any live Consul server in
-    // the gossip pool, even if `migrate back` did not know of it. If it kept running, agents could
-    // use it instead of Tribune's servers.
+    let watched = not_in_pool(&journal.servers, &report);
+    // Also stop unknown Consul servers in the pool, or agents could use them instead of Tribune's.
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
 
@@ -678,15 +596,24 @@ async fn undo(
     Ok(())
 }
 
-/// Stops the Consul servers in `journal.servers`, either by running the operator's `-stop-command`
-/// or by asking the operator to stop them. Then waits until none of them runs.
+/// Returns those of `servers` that the gossip pool does not list, not even as failed. If such a
+/// name appears later, that server has joined, whereas a listed name may belong to an old server.
+fn not_in_pool(servers: &Servers, report: &ModeReport) -> Servers {
+    let mut absent = servers.clone();
+    absent.retain(|name, _| {
+        report
+            .consul_servers
+            .iter()
+            .all(|in_pool| in_pool.name != *name)
+    });
+    absent
+}
+
+/// Stops the Consul servers in `journal.servers`, by the `-stop-command` or by asking the operator,
+/// and waits until none runs. Returns the stop commands, some of which may still be running.
 ///
-/// A server that joins the gossip pool in the meantime could accept writes, which would be lost
-/// when Tribune takes over again. So this function keeps looking in the pool's member list for a
-/// live Consul server, or any of the servers in `watched`. If it finds one, `check_undo` decides
-/// whether to fail.
-///
-/// The returned value tracks the `-stop-command` processes, some of which may still be running.
+/// A server in `watched` counts as having joined the gossip pool even if it is listed as failed,
+/// because it may have joined and stopped between two checks.
 async fn stop_consul_servers(
     console: &mut Console,
     flags: &Parsed,
@@ -708,11 +635,8 @@ async fn stop_consul_servers(
             let still_running = stops
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
-            // `migrate back -undo` puts Tribune back in charge, so any write that Consul has
-            // accepted would be lost. Consul's servers cannot get writes from agents as long as
-            // they are outside the agents' gossip pool. But until they have stopped, they could
-            // still join it. So keep checking whether one has joined, and whether the undo may
-            // still go on.
+            // Until it has stopped, a Consul server could still join the gossip pool and accept
+            // writes, which the undo would lose.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, watched);
             check_undo(flags, report.mode, contact, journal.progress)?;

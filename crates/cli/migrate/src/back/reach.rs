@@ -19,8 +19,7 @@ use crate::join::join_some;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 use crate::{listed, roll_call};
 
-/// After `migrate back` has joined Consul's servers to the agents' gossip pool, it waits this long
-/// for gossip to show all of them as alive.
+/// How long to wait for gossip to show all of Consul's servers as alive after they have joined.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -123,9 +122,8 @@ impl JoinedServers<'_> {
     /// Waits until the gossip pool lists all of Consul's servers as alive. Returns the live
     /// members, according to the Tribune server `self.observer`.
     ///
-    /// A Consul server also counts as alive if `self.observer` lists it as leaving. Gossip may
-    /// wrongly give that status to a server that reuses the name of a former member, and agents can
-    /// use the server anyway.
+    /// Gossip may wrongly show a server as leaving if it reuses the name of a former member. So a
+    /// leaving server counts too, provided that Consul's own member list shows it as alive.
     async fn await_alive(&self) -> Result<Vec<Member>, Failure> {
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIME_MAX {
@@ -137,10 +135,6 @@ impl JoinedServers<'_> {
             });
             let is_listed = |name: &String| members.iter().any(|member| member.name == *name);
             if self.servers.keys().all(is_listed)
-                // Tribune's member list may show a healthy Consul server as "leaving", if an
-                // earlier server with the same name has left the pool. So `members` includes
-                // servers with that status. To rule out that one is really leaving, also require
-                // that Consul's own member list shows every server as "alive".
                 && are_all_alive(self.servers, &consul::members(self.consul).await?)
             {
                 return Ok(members);
@@ -155,10 +149,6 @@ impl JoinedServers<'_> {
 
     /// Checks that UDP packets from `members` reach a Consul server. To test that, the server sends
     /// a keyring query to the whole gossip pool, and we count the replies that it receives.
-    ///
-    /// A few missing replies cause only a warning. But if at least as many replies are missing as
-    /// there are Consul client agents, it may be that no client can reach the server. This function
-    /// then fails.
     async fn check_udp(&self, console: &mut Console, members: &[Member]) -> Result<(), Failure> {
         let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
         let total = members.len();
@@ -171,16 +161,12 @@ impl JoinedServers<'_> {
             return Ok(());
         }
         let finding = format!("{silent} of {total} agents do not answer them by UDP");
-        // To test that agents can reach the gossip port of a Consul server, we have had that server
-        // send a query to all pool members. `silent` of them have not replied, but we do not know
-        // which. If that number is large enough to cover all client agents, a firewall may be
-        // blocking the port, so fail. A smaller number only causes a warning, because a few agents
-        // may simply be down.
+        // We do not know which members were silent. If all client agents could be among them, a
+        // firewall may be blocking the gossip port.
         if silent >= clients {
             return Err(self.unreachable(&finding));
         }
-        // Only some agents have not answered the UDP test, so print a warning instead of failing.
-        // In a large pool, there is often some agent that is down for unrelated reasons.
+        // A few silent agents only deserve a warning, because some are often down in a large pool.
         console.error(&format!(
             "Warning: Consul's servers serve, but {finding}. Check that all agents run, and can \
              reach port {}",

@@ -20,16 +20,16 @@ use crate::{listed, seconds};
 
 /// The Consul release whose real binaries the migration is tested with.
 const TESTED: ConsulVersion = ConsulVersion::new(1, 8);
-/// A Consul release that Tribune's tests cover only indirectly, by replaying requests that were
-/// recorded from its agents. `migrate plan` tells the operator so if an agent runs this release.
+/// The Consul release that is tested only by replaying requests recorded from its agents.
 const RECORDED: ConsulVersion = ConsulVersion::new(1, 21);
 /// From this release on, client agents stream the health of services by default.
 const STREAMING: ConsulVersion = ConsulVersion::new(1, 10);
-/// Writes fail for a short time while a migration switches from Consul's servers to Tribune's. If
-/// that outage is expected to last longer than this, `migrate plan` reports it as a problem to fix
-/// first. Vault and Patroni give up their locks after about this long.
+/// The longest write outage that is not reported as a problem. Vault and Patroni give up their
+/// locks after about this long.
 const GAP_MAX: Duration = Duration::from_secs(10);
 const LINE_CHARS_MAX: usize = 96;
+const LEAVE_WARNING: &str = "A server that leaves as it stops shrinks the quorum, and `run` then \
+    refuses to go on.";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
@@ -178,9 +178,7 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
     for (version, names) in by_version {
         found.push(of_version(version, names));
     }
-    // Consul Enterprise cannot be migrated. The loop above has looked for it in the versions from
-    // the gossip member list. As a second source, check the version that the agent at `-http-addr`
-    // (`survey.entry`) reports for itself. Report Enterprise only once.
+    // The agent at `-http-addr` may reveal Consul Enterprise even if the member list does not.
     let has_reported_enterprise = survey.agents().any(|agent| is_enterprise(agent.version()));
     if is_enterprise(&survey.entry.config.version) && !has_reported_enterprise {
         found.push(Finding::change("Consul Enterprise cannot move."));
@@ -226,12 +224,12 @@ fn of_streaming(survey: &Survey) -> Vec<Finding> {
             "{ADVICE} Set it on {name}, and restart that agent."
         )));
     }
-    let streaming = survey.clients().filter(|agent| {
+    let may_stream = survey.clients().filter(|agent| {
         let is_setting_known = agent.name == asked_agent.node_name && setting.is_some();
         !is_setting_known
             && ConsulVersion::of(agent.version()).is_none_or(|release| release >= STREAMING)
     });
-    let names: Vec<_> = streaming.map(|agent| &agent.name).collect();
+    let names: Vec<_> = may_stream.map(|agent| &agent.name).collect();
     if !names.is_empty() {
         found.push(Finding::unchecked(format!(
             "{ADVICE} Check it on {}.",
@@ -241,9 +239,6 @@ fn of_streaming(survey: &Survey) -> Vec<Finding> {
     found
 }
 
-const LEAVE_WARNING: &str = "A server that leaves as it stops shrinks the quorum, and `run` then \
-    refuses to go on.";
-
 /// Judges whether a server would leave the cluster when it is stopped, which shrinks the quorum.
 fn of_shutdown(server: &AgentInfo) -> Finding {
     let name = &server.config.node_name;
@@ -252,14 +247,14 @@ fn of_shutdown(server: &AgentInfo) -> Finding {
             "{name} has leave_on_terminate = true. {LEAVE_WARNING} Turn it off on all servers."
         ));
     }
-    let signal = if server.debug_config.skip_leave_on_int {
+    let sigint_clause = if server.debug_config.skip_leave_on_int {
         ""
     } else {
         " or send SIGINT"
     };
     Finding::unchecked(format!(
-        "{LEAVE_WARNING} Check that your service manager does not run `consul leave`{signal}, and \
-         that it does not restart a stopped server."
+        "{LEAVE_WARNING} Check that your service manager does not run `consul leave`{sigint_clause}, \
+         and that it does not restart a stopped server."
     ))
 }
 
@@ -332,9 +327,7 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
             "A restore leaves out {count} {what}: {reason}. {advice} first."
         )));
     }
-    // `report.taken` counts what a restore of Consul's snapshot would import into Tribune. Some ACL
-    // auth methods are imported even though Tribune cannot log anyone in with them, so tell the
-    // operator about those.
+    // A restore imports some ACL auth methods even though Tribune cannot log anyone in with them.
     if let Some(count) = report.taken.get(UNUSABLE_AUTH_METHODS) {
         found.push(Finding::change(format!(
             "Tribune cannot log in with {count} of the ACL auth methods, for example of the type \
@@ -352,9 +345,7 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
     found
 }
 
-/// While the migration switches from Consul's servers to Tribune's, no server accepts writes. `gap`
-/// is the expected length of that outage. This reports the problems that it would cause, such as
-/// sessions that could not be renewed in time.
+/// Reports the problems that a write outage of length `gap` would cause.
 pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
     let mut found = Vec::new();
     if gap > GAP_MAX {
@@ -363,9 +354,8 @@ pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
             seconds(gap)
         )));
     }
-    // Writes fail for the duration `gap` while the migration switches servers, so sessions cannot
-    // be renewed. Holders renew after half of the TTL, so a session may have only half of its TTL
-    // left when the gap begins.
+    // Holders renew a session after half of its TTL, so only the other half may be left when writes
+    // begin to fail.
     let sessions_at_risk: Vec<_> = usage
         .session_ttls
         .iter()

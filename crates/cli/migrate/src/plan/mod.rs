@@ -89,12 +89,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // Collect the facts about the running Consul cluster, starting from the agent at `-http-addr`.
     let mut survey = runtime.block_on(Survey::read(&routes))?;
     runtime.block_on(survey.read_gossip_keys(&routes.entry))?;
-    let datacenter = &survey.entry.config.datacenter;
-    let server_count = survey.raft.servers.len();
-    let client_count = survey.clients().count();
-    console.line(&format!(
-        "Datacenter {datacenter}: {server_count} servers, {client_count} client agents"
-    ));
+    show_datacenter(console, &survey);
 
     let mut all_findings = findings::of_cluster(&survey);
     if let Some(finding) = findings::of_keyring(&survey) {
@@ -116,6 +111,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .leader
         .as_ref()
         .map_or(&routes.entry, |leader| &leader.client);
+    let datacenter = &survey.entry.config.datacenter;
     let mut has_invalid_keys = false;
     match runtime.block_on(rehearsal::rehearse(snapshot_source, &directory, datacenter)) {
         Ok(rehearsal) => {
@@ -227,6 +223,15 @@ fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
         servers.insert(name.to_owned(), ip);
     }
     Ok(servers)
+}
+
+fn show_datacenter(console: &mut Console, survey: &Survey) {
+    let datacenter = &survey.entry.config.datacenter;
+    let server_count = survey.raft.servers.len();
+    let client_count = survey.clients().count();
+    console.line(&format!(
+        "Datacenter {datacenter}: {server_count} servers, {client_count} client agents"
+    ));
 }
 
 fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {

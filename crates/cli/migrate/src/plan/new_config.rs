@@ -30,7 +30,7 @@ use crate::security::SecuritySettings;
 
 /// Prefixes of the configuration keys whose old values do not apply, because the new servers get
 /// their own.
-const REPLACED: &[&str] = &[
+const REPLACED_PREFIXES: &[&str] = &[
     "advertise_addr",
     "bind_addr",
     "bootstrap",
@@ -45,7 +45,7 @@ const REPLACED: &[&str] = &[
 ];
 /// Prefixes of the Consul configuration keys that are not copied to Tribune's configuration. These
 /// keys are specific to the Consul server's machine, or tune Consul's Raft.
-const LEFT_OUT: &[&str] = &[
+const LEFT_OUT_PREFIXES: &[&str] = &[
     "auto_config.",
     "log_file",
     "performance.raft_multiplier",
@@ -54,11 +54,8 @@ const LEFT_OUT: &[&str] = &[
     "tagged_addresses",
     "ui_config.dir",
 ];
-/// Configuration keys that are not copied from a Consul server to Tribune's servers. They describe
-/// that one Consul server, such as the services and checks that are registered on it.
-///
-/// A key must match one of these names exactly. `LEFT_OUT` is a similar list whose items match as
-/// prefixes.
+/// Exact configuration keys that are not copied because they describe that one Consul server, such
+/// as the services and checks that are registered on it.
 const OLD_NODE_KEYS: &[&str] = &[
     "check", "checks", "serf_lan", "serf_wan", "service", "services", "watches",
 ];
@@ -93,10 +90,8 @@ pub(super) fn files(
         refuse_name_or_address_in_use(survey, name, *ip)?;
 
         let mut settings = server_settings(old, survey, layout, name, *ip);
-        // The new servers must accept the operator's ACL token, so put that token into their
-        // configuration. `secret` is the token's secret, and `token` has its other fields, as read
-        // from Consul. Skip this if Consul's configuration, which we copy, already has the same
-        // secret as its initial management token.
+        // Give the new server the operator's ACL token, unless the copied configuration already has
+        // it as the initial management token.
         if let Some(token) = &survey.token
             && let Some(secret) = layout.token
             && old
@@ -111,9 +106,8 @@ pub(super) fn files(
                 let content = indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?;
                 files.insert(file, content);
             } else {
-                // The secret of the operator's token is not a UUID. Tribune accepts only UUIDs in
-                // `acl.initial_file`, so we cannot use a token file. Put the secret into the new
-                // servers' configuration instead, as their initial management token.
+                // `acl.initial_file` accepts only UUIDs, so this secret goes into the
+                // configuration.
                 settings.insert(MANAGEMENT_KEY, json!(secret));
             }
         }
@@ -162,13 +156,13 @@ fn server_settings(
             *addresses = replace_old_addresses(addresses, &consul_servers, ip);
         }
     }
-    let old_servers = consul_servers
+    let old_addresses = consul_servers
         .iter()
         .filter_map(|member| member.gossip_address());
-    let new_servers = layout.servers.values().filter(|other| **other != ip);
-    let retry_join: Vec<_> = old_servers
+    let peer_ips = layout.servers.values().filter(|other| **other != ip);
+    let retry_join: Vec<_> = old_addresses
         .map(|address| address.to_string())
-        .chain(new_servers.map(IpAddr::to_string))
+        .chain(peer_ips.map(IpAddr::to_string))
         .collect();
     settings.extend([
         ("server", json!(true)),
@@ -226,7 +220,9 @@ pub(super) fn security(old: &OldConfig, survey: &Survey) -> SecuritySettings {
 }
 
 fn is_replaced(row: &Row) -> bool {
-    REPLACED.iter().any(|prefix| row.key.starts_with(prefix))
+    REPLACED_PREFIXES
+        .iter()
+        .any(|prefix| row.key.starts_with(prefix))
 }
 
 fn is_left_out(row: &Row) -> bool {
@@ -235,7 +231,9 @@ fn is_left_out(row: &Row) -> bool {
     let has_no_effect = !row.used && row.guard != Guard::Obeyed;
     has_no_effect
         || OLD_NODE_KEYS.contains(&row.key)
-        || LEFT_OUT.iter().any(|prefix| row.key.starts_with(prefix))
+        || LEFT_OUT_PREFIXES
+            .iter()
+            .any(|prefix| row.key.starts_with(prefix))
 }
 
 /// Turns dotted keys such as `acl.enabled` into nested JSON objects.
@@ -281,16 +279,16 @@ pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
     notes
 }
 
-/// Writes the files, validates their settings, and returns their paths. Unless `replaces` is set,
+/// Writes the files, validates their settings, and returns their paths. Unless `overwrite` is set,
 /// nothing is written if one of the files already exists with different content.
 pub(super) fn write(
     directory: &Directory,
     files: &BTreeMap<String, String>,
-    replaces: bool,
+    overwrite: bool,
 ) -> Result<Vec<String>, Failure> {
     let path = |name: &str| directory.path(name).display().to_string();
     for (name, content) in files {
-        if !replaces
+        if !overwrite
             && directory
                 .read(name)?
                 .is_some_and(|old| old != content.as_bytes())

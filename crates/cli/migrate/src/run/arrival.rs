@@ -31,10 +31,8 @@ use crate::target::Tribune;
 /// coordinate. In a small pool, it does so at least every 30 seconds, and the servers need a little
 /// longer to store it.
 const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
-/// Extra waiting time, per agent in the pool, for all agents to reach Tribune's servers.
-///
-/// We detect that an agent has reached them by its next network coordinate update. Agents send
-/// these updates less often in a large pool: each member lengthens the interval by up to this much.
+/// Extra waiting time for each agent in the pool. Each member lengthens the interval between an
+/// agent's network coordinate updates by up to this much.
 const ARRIVAL_TIME_PER_AGENT: Duration = Duration::from_millis(32);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// The route that lists the addresses of the Consul agents whose calls a server has answered.
@@ -58,13 +56,11 @@ struct Evidence {
     requests: HashMap<String, RequestResult>,
     /// The IP addresses of the agents whose calls one of the new servers has answered.
     served: HashSet<IpAddr>,
-    /// The nodes' network coordinates when we first read them from Tribune. Each agent regularly
-    /// sends its coordinate to the servers, so a change since then proves that the agent has
-    /// reached Tribune's servers. These first values prove nothing, because they may come from
-    /// Consul's snapshot.
+    /// The nodes' network coordinates when we first read them from Tribune. These values prove
+    /// nothing yet, because they may come from Consul's snapshot.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
-    /// The agents whose network coordinate has changed since this command first read the
-    /// coordinates from Tribune. A change proves that the agent has reached Tribune's servers.
+    /// The agents whose network coordinate has changed since that first read. Each agent sends its
+    /// own coordinate, so a change shows that it has reached Tribune's servers.
     with_new_coordinate: BTreeSet<String>,
 }
 
@@ -116,7 +112,7 @@ pub(super) async fn verify(
     loop {
         evidence.read_coordinates(&tribune.client).await;
         evidence.send_requests(&agent_apis, &servers).await;
-        evidence.ask_servers(&server_apis).await;
+        evidence.read_served_addresses(&server_apis).await;
         let expected = read_expected(tribune, &names).await?;
         let missing: Vec<&ExpectedAgent> = expected
             .iter()
@@ -206,7 +202,7 @@ impl Evidence {
         self.requests.extend(results);
     }
 
-    async fn ask_servers(&mut self, apis: &ServerApis) {
+    async fn read_served_addresses(&mut self, apis: &ServerApis) {
         let reads = apis
             .values()
             .map(async |api| consul::get::<Vec<IpAddr>>(api, SERVED_PATH).await.ok());
@@ -215,9 +211,7 @@ impl Evidence {
         }
     }
 
-    /// Reads the network coordinates of all nodes from a Tribune server. A node's coordinate is
-    /// normally sent to the servers by that node's own agent. So if a coordinate has changed since
-    /// our first read, we conclude that the agent has reached Tribune's servers.
+    /// Reads the network coordinates of all nodes from a Tribune server, and notes which changed.
     async fn read_coordinates(&mut self, server: &Client) {
         if let Ok(entries) = consul::get(server, "/v1/coordinate/nodes").await {
             self.note_coordinates(entries);

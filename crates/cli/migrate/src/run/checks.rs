@@ -78,16 +78,7 @@ impl Checks<'_> {
             )));
         }
 
-        let mut known_from_plan = findings::of_cluster(&survey);
-        consul::allow_snapshot(&leader.client).await;
-        // This snapshot only serves the trial restore, so it need not have the latest writes.
-        let is_stale = true;
-        let archive = consul::snapshot(&leader.client, is_stale).await?;
-        known_from_plan.extend(self.check_snapshot(archive, &survey).await?);
-        // `migrate plan` has already shown the operator the findings in `known_from_plan`, so
-        // repeat only those that block the migration.
-        known_from_plan.retain(|finding| finding.severity == Severity::Change);
-        found.extend(known_from_plan);
+        found.extend(self.repeat_plan_checks(&survey, leader).await?);
 
         console.eprint(&findings::text(&found));
         let must_change = found
@@ -118,13 +109,8 @@ impl Checks<'_> {
     /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
     /// ready for the migration to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
-        // Refuse to migrate from Consul to Tribune if Tribune is in `Mode::Standby`. In that mode,
-        // Tribune has been serving the datacenter, and its writes have been paused, as `migrate
-        // back` does before it copies the data to Consul. If that copy is unfinished, we would
-        // overwrite Tribune's data with older data from Consul.
-        //
-        // A new Tribune cluster that waits for Consul's data also refuses writes, but has a
-        // different mode, `Mode::Withdrawn`.
+        // `Standby` means that Tribune has served and was paused, as by `migrate back`, so Consul's
+        // data may be older. A new cluster that waits for Consul's data is `Withdrawn` instead.
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
         }
@@ -194,6 +180,23 @@ impl Checks<'_> {
         Ok(found)
     }
 
+    /// Repeats the checks of the cluster and its snapshot that `migrate plan` makes. The operator
+    /// has seen their findings, so only those that block the migration are returned.
+    async fn repeat_plan_checks(
+        &self,
+        survey: &Survey,
+        leader: &ReachedLeader,
+    ) -> Result<Vec<Finding>, Failure> {
+        let mut found = findings::of_cluster(survey);
+        consul::allow_snapshot(&leader.client).await;
+        // This snapshot only serves the trial restore, so it need not have the latest writes.
+        let is_stale = true;
+        let archive = consul::snapshot(&leader.client, is_stale).await?;
+        found.extend(self.check_snapshot(archive, survey).await?);
+        found.retain(|finding| finding.severity == Severity::Change);
+        Ok(found)
+    }
+
     async fn check_snapshot(
         &self,
         archive: Bytes,
@@ -235,10 +238,8 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
     if let Some(name) = in_raft.find(|name| !servers.contains_key(*name)) {
         return Err(Failure::text(Halt::UnknownVoter(name.clone()).to_string()));
     }
-    // When the migration stops Consul's servers, it takes a refused connection to the Raft port as
-    // proof that a server has stopped. A firewall that rejects our connections would look the same,
-    // and Tribune could take over while Consul still accepts writes. To rule that out, check now
-    // that every running server accepts a connection.
+    // A refused connection to the Raft port will later count as proof that a server has stopped.
+    // Rule out a firewall that refuses us, or Tribune could take over while Consul accepts writes.
     let mut unreachable = servers::probe(servers, &[]).await;
     unreachable.retain(|_, liveness| *liveness != Liveness::Running);
     if unreachable.is_empty() {

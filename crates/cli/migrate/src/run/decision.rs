@@ -101,9 +101,8 @@ pub(super) enum Step {
     /// Announces by gossip that these Consul servers have stopped, so that client agents stop
     /// sending requests to them.
     Announce(Vec<String>),
-    /// Records on disk which server is Consul's leader. The migration is about to stop the
-    /// followers, after which Consul has no leader. We must then still know which server to take
-    /// the snapshot from, because only the last leader is sure to have every committed write.
+    /// Records on disk which server is Consul's leader, before it loses its followers. The snapshot
+    /// must come from that server, because only it is sure to have every committed write.
     RecordLead(Lead),
     /// Stops Consul's remaining followers, so that only the leader is left running. Consul loses
     /// its quorum, and writes fail from this step on.
@@ -213,28 +212,24 @@ pub(super) enum Stage {
     Complete,
 }
 
-/// Checks that a migration can be undone, so that restarting Consul's servers loses no writes. That
-/// is only safe if Tribune has not accepted writes since the migration began.
+/// Checks that Tribune has accepted no writes since the migration began, so that restarting
+/// Consul's servers loses none.
 ///
-/// The migration begins by putting Tribune into a mode that refuses writes, and `mode_index` is the
-/// index of that mode's last change. So any later change of mode may have let writes in. `report`
-/// describes Tribune's current mode, and is `None` if Tribune does not answer.
+/// The migration began by setting a mode that refuses writes, at `mode_index`. `report.index` is
+/// the index of the latest change of mode. `report` is `None` if Tribune does not answer.
 pub(super) fn check_undo(
     stage: Stage,
     mode_index: u64,
     report: Option<&ModeReport>,
 ) -> Result<(), Halt> {
-    // This closure returns true if `report` proves that Tribune has accepted no writes during the
-    // migration. At the start, Tribune was in a mode that refuses writes, which was set at
-    // `mode_index`. It has stayed in that mode if `report.index`, the index of the last change of
-    // mode, is still the same. We believe that only from a server that has a leader, because any
-    // other server may be out of date.
-    let is_confirmed = |report: &ModeReport| report.has_leader && report.index == mode_index;
+    // Only a server with a leader can confirm that the mode is unchanged. Others may be out of
+    // date.
+    let is_mode_unchanged = |report: &ModeReport| report.has_leader && report.index == mode_index;
     let tribune_has_served = report.is_some_and(|report| has_served(report, stage, mode_index));
     if stage == Stage::Complete || tribune_has_served {
         return Err(Halt::HasServed);
     }
-    if stage == Stage::Switching && !report.is_some_and(is_confirmed) {
+    if stage == Stage::Switching && !report.is_some_and(is_mode_unchanged) {
         return Err(Halt::MayHaveServed);
     }
     Ok(())
@@ -243,20 +238,14 @@ pub(super) fn check_undo(
 /// Whether `report` shows that Tribune has been open for writes at any time since the migration
 /// began. `mode_index` is the value that `report.index` had at that beginning.
 fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
-    // When the migration started, Tribune was in a mode that refuses writes, which was set at
-    // `mode_index`. `report.index` is the index of the latest change of mode. If it is higher,
-    // Tribune may have accepted writes for a while, even if it refuses them again by now.
-    //
-    // At `Stage::Idle` no migration is under way, so `mode_index` means nothing, and we skip the
-    // comparison.
+    // After a later change of mode, Tribune may have accepted writes even if it refuses them again
+    // by now. At `Stage::Idle`, `mode_index` means nothing.
     let has_mode_changed = stage != Stage::Idle && report.index > mode_index;
     if has_mode_changed {
         return true;
     }
-    // Tribune may have been in `Mode::Serving` before the migration, until the migration made it
-    // refuse writes at `mode_index`. A server that is cut off from its cluster may have missed that
-    // change, and still report the old mode. So believe a server only if it is in contact with a
-    // leader, or has applied the change.
+    // A server that is cut off from its cluster may still report `Mode::Serving` from before the
+    // migration. So believe it only if it has a leader, or has applied the change at `mode_index`.
     let is_current = report.has_leader || report.index >= mode_index;
     is_current && report.mode == Mode::Serving
 }
@@ -275,12 +264,8 @@ pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
     }
 }
 
-/// Chooses the next step of the migration, assuming that Tribune has a leader.
-///
-/// The order of the checks matters. The migration saves a snapshot of Consul's data, to restore it
-/// in Tribune. If Consul may have accepted writes since then, the next step is to discard the
-/// snapshot, and this takes priority over any waiting. Next, if we cannot tell whether some Consul
-/// server is running, we wait until we can.
+/// Chooses the next step of the migration, assuming that Tribune has a leader. The order of the
+/// checks matters: an outdated snapshot is discarded before waiting for anything.
 fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
     let running = facts.with(Liveness::Running);
     if facts.is_serving {
@@ -291,7 +276,7 @@ fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
         };
     }
     if let Some(saved) = &progress.saved
-        && is_stale(saved, progress, facts)
+        && is_snapshot_outdated(saved, progress, facts)
     {
         return Step::Discard;
     }
@@ -299,7 +284,7 @@ fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
         return Step::Wait(Wait::Silent(silent_server));
     }
     if running.is_empty() {
-        return after_consul(facts, progress);
+        return after_consul_stopped(facts, progress);
     }
     let Some(raft) = &facts.raft else {
         return Step::Wait(Wait::NoAnswer);
@@ -325,19 +310,15 @@ fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
 }
 
 /// Whether Consul may have accepted writes that the saved snapshot lacks.
-fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
+fn is_snapshot_outdated(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
     let leader = progress.lead.as_ref().map(|lead| &lead.server);
     let running = facts.with(Liveness::Running);
     let has_running_follower = running.iter().any(|name| Some(name) != leader);
     if has_running_follower {
         return true;
     }
-    // This command has saved a snapshot of Consul's data, and is checking whether Consul has
-    // accepted writes since. `facts.raft` is `None` if Consul's leader does not answer, perhaps
-    // because this command has already stopped it. That is no sign of new writes, so return false.
-    //
-    // Returning false cannot lose writes. Before Tribune takes over, `after_consul` separately
-    // requires that the snapshot was verified to contain every write.
+    // A silent leader is no sign of new writes, because this command may have stopped it. No write
+    // can be lost here, since `after_consul_stopped` separately requires a verified snapshot.
     let Some(raft) = &facts.raft else {
         return false;
     };
@@ -357,22 +338,15 @@ fn before_freeze(
     // The leader votes too.
     let votes = voting_followers.count() + 1;
     let quorum = raft.voters.len() / 2 + 1;
-    // Too few of Consul's voters are running for a quorum, so Consul accepts no more writes. We can
-    // go on and stop the remaining followers, provided that `raft` comes from the leader that the
-    // migration recorded before the quorum was lost. Only that server is sure to have every
-    // committed write for the snapshot.
+    // Consul has already lost its quorum. The remaining followers may stop if `raft` comes from the
+    // recorded leader, the only server that is sure to have every committed write.
     if votes < quorum && progress.is_last_leader(raft) {
         return Step::StopFollowers(followers);
     }
     if votes < quorum || !raft.is_leader {
         return Step::Wait(Wait::NoLeader);
     }
-    // The migration is about to stop Consul's followers. That costs Consul its quorum, and writes
-    // fail from then on. To keep the outage short, do everything else first:
-    // 1. Stop the servers that the quorum does not need.
-    // 2. Tell the agents by gossip that those servers have stopped.
-    // 3. Save to disk which server is the leader, because the final snapshot must come from that
-    //    server.
+    // Writes fail once the followers stop. To keep that outage short, take all other steps first.
     let has_spare_vote = votes > quorum;
     let spare = followers
         .iter()
@@ -413,7 +387,7 @@ fn while_frozen(facts: &Facts, raft: &RaftState, progress: &Progress) -> Step {
 }
 
 /// Chooses the next step once all of Consul's servers have stopped.
-fn after_consul(facts: &Facts, progress: &Progress) -> Step {
+fn after_consul_stopped(facts: &Facts, progress: &Progress) -> Step {
     match progress.saved.as_ref().filter(|saved| saved.is_verified) {
         None => Step::Halt(Halt::NoSnapshot),
         Some(_) if !facts.is_snapshot_trusted => Step::Halt(Halt::UnwatchedSnapshot),
@@ -432,9 +406,8 @@ impl Facts {
         found.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns true if Consul's snapshot `saved` has been restored into Tribune. Our own saved
-    /// progress must say so. In addition, Tribune must report that it has restored a snapshot with
-    /// at least the same index.
+    /// Returns true if both our saved progress and Tribune's own index show that Consul's snapshot
+    /// `saved` has been restored into Tribune.
     fn has_restored(&self, saved: &Saved) -> bool {
         saved.is_restored
             && self
@@ -450,13 +423,11 @@ impl RaftState {
 }
 
 impl Progress {
-    /// Returns true if `raft` is the Raft state of the Consul server that we have recorded as the
-    /// leader in `self.lead`, and that server still has every write that Consul has acknowledged.
+    /// Returns true if `raft` comes from the recorded Consul leader, and that server still has
+    /// every acknowledged write.
     ///
-    /// Two conditions ensure the latter. The server's last log entry must be from the recorded
-    /// term, because an entry from a later term would show that there has been another election.
-    /// Also, its commit index must be at least the recorded one. A restart can lower the commit
-    /// index, and a snapshot taken then could miss committed writes.
+    /// A log entry from a later term would show another election. A lower commit index would show a
+    /// restart, after which a snapshot could miss committed writes.
     fn is_last_leader(&self, raft: &RaftState) -> bool {
         self.lead.as_ref().is_some_and(|lead| {
             lead.server == raft.server

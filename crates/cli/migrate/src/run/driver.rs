@@ -24,8 +24,8 @@ use crate::{consul, interruptible, listed, seconds, since};
 
 /// How long gossip takes to reach all agents of a large pool.
 const GOSSIP_TIME: Duration = Duration::from_secs(2);
-/// When the migration has to wait, for example for the election of a leader, it prints the reason
-/// only after this long. That keeps brief delays out of the output.
+/// How long a wait must last before its reason is printed. This keeps brief delays out of the
+/// output.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Driver<'a> {
@@ -113,7 +113,7 @@ impl<'a> Driver<'a> {
             if is_repeated {
                 sleep(POLL_INTERVAL).await;
                 if step_began.elapsed() > self.time_max {
-                    return Err(Failure::text(self.overdue(&step)));
+                    return Err(Failure::text(self.why_unfinished(&step)));
                 }
             } else {
                 current_step = Some(step.clone());
@@ -154,10 +154,8 @@ impl<'a> Driver<'a> {
         };
         let running = facts.with(Liveness::Running);
         let stopped = facts.with(Liveness::Stopped);
-        // Agents keep calling a stopped Consul server until they learn that it is down. So the
-        // migration has Tribune tell them by gossip, and `announced` lists the servers for which it
-        // has done so. Remove any server that is no longer known to be stopped, so that the agents
-        // are told again when it next stops.
+        // Forget a server that is no longer known to be stopped, so that its next stop is announced
+        // to the agents again.
         self.announced.retain(|name| stopped.contains(name));
         facts.lingering.extend(
             stopped
@@ -184,10 +182,8 @@ impl<'a> Driver<'a> {
         match step {
             Step::StopSpare(name) => self.stop(console, &[name]),
             Step::Announce(names) => {
-                // Ask Tribune to tell the agents by gossip that the Consul servers in `names` have
-                // stopped. The API call that does this also sets the mode of the Tribune cluster.
-                // Consul is still in charge at this point of the migration, so keep Tribune in the
-                // mode `Withdrawn`, in which it refuses writes.
+                // The request that announces stopped servers also sets Tribune's mode. Consul is
+                // still in charge, so keep Tribune withdrawn.
                 self.tribune.set(Mode::Withdrawn, names.clone()).await?;
                 sleep(GOSSIP_TIME).await;
                 self.announced.extend(names);
@@ -214,19 +210,15 @@ impl<'a> Driver<'a> {
             Step::Discard => self.discard_snapshot(),
             Step::Restore => self.restore().await,
             Step::StopLeader(name) => {
-                // We are about to stop Consul's leader. The `decision` module asks for that only
-                // after Consul's snapshot was restored into Tribune, and only if Consul has
-                // committed nothing since the snapshot was taken. So the snapshot has every
-                // acknowledged write, and we can mark it as verified.
+                // This step comes only after the restore, and only if Consul has committed nothing
+                // since the snapshot. So the snapshot has every acknowledged write.
                 self.mark_snapshot_verified()?;
                 self.stop(console, &[name])
             }
             Step::Serve => {
                 self.set_stage(Stage::Switching)?;
-                // Tribune refuses to start serving while a Consul server seems to be running, so
-                // tell it which ones are stopped. Include those that the operator has named with
-                // `-stopped`. They may have failed before the migration began, and would then be
-                // missing from `facts`.
+                // Tribune refuses to serve while a Consul server seems to run. Name the `-stopped`
+                // servers too: if they failed before the migration, `facts` lacks them.
                 let stopped = [facts.with(Liveness::Stopped), self.switched_off.clone()].concat();
                 self.tribune.set(Mode::Serving, stopped).await.map(drop)
             }
@@ -244,8 +236,8 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Records in the migration's progress file which server is Consul's leader. The snapshot is
-    /// later taken from that server, and must contain every committed write.
+    /// Records in the journal which server is Consul's leader, from which the snapshot is later
+    /// taken.
     ///
     /// A newly elected leader does not know yet which entries are committed. So this function first
     /// makes a consistent read, which the leader answers only once it knows.
@@ -281,11 +273,9 @@ impl<'a> Driver<'a> {
 
     /// Records that the snapshot saved from Consul has every write that Consul has acknowledged.
     ///
-    /// This sets two flags, and Tribune may take over only if both are set. `is_verified` says that
-    /// the snapshot was complete when we checked, and is saved to disk. `trusts_snapshot` says that
-    /// it is still complete, and is deliberately not saved. If this command exits, someone could
-    /// start Consul and write to it, so the next run must not assume that the snapshot is still
-    /// complete.
+    /// Tribune may take over only if both `is_verified` and `trusts_snapshot` are set. The latter
+    /// is deliberately not saved, because someone could start Consul and write to it between two
+    /// runs.
     fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
         let saved = self.journal.progress.saved.clone();
         if let Some(saved) = saved.filter(|saved| !saved.is_verified) {
@@ -338,13 +328,13 @@ impl<'a> Driver<'a> {
             Step::Restore => "Restoring it into Tribune".to_owned(),
             Step::StopLeader(name) => format!("Stopping the leader {name}"),
             Step::Serve => "Switching the agents to Tribune".to_owned(),
-            Step::Wait(_) => format!("Waiting: {}", self.overdue(step)),
+            Step::Wait(_) => format!("Waiting: {}", self.why_unfinished(step)),
             Step::RecordLead(_) | Step::Done | Step::Halt(_) => return None,
         })
     }
 
     /// Explains to the operator why `step` has not finished.
-    fn overdue(&self, step: &Step) -> String {
+    fn why_unfinished(&self, step: &Step) -> String {
         let cause = match &self.last_error {
             Some(error) => format!(". {error}"),
             None => String::new(),

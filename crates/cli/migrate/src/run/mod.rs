@@ -89,8 +89,7 @@ If the command is interrupted, run it again to continue, or add -undo.
     ..Command::FOR_AGENT
 };
 
-/// The functions that check whether servers are running take a list of servers whose machines are
-/// known to be powered off. Pass this empty list if there are no such servers.
+/// Tells a probe of servers that no server's machine is known to be powered off.
 const NONE_SWITCHED_OFF: &[String] = &[];
 
 /// The data directory that Consul's leader had before the last migration to Tribune.
@@ -224,10 +223,8 @@ async fn await_agents(
     if journal.agents.is_empty() {
         return Ok(());
     }
-    // `journal.agents` is the saved list of Consul's client agents that must reach Tribune's
-    // servers for the migration to succeed. All of them have done so. Clear the list, so that
-    // running this command again does not report a failed migration just because one of them has
-    // gone down since.
+    // All expected client agents have reached Tribune's servers. Forget them, so that a later run
+    // does not report a failed migration just because one has gone down since.
     journal.agents.clear();
     directory.store(JOURNAL, &journal)
 }
@@ -244,10 +241,8 @@ async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     if !alive.is_empty() {
         return Err(Failure::text(Halt::BothRun(alive).to_string()));
     }
-    // A migration always restores Consul's snapshot into Tribune. If Tribune has never restored
-    // one, it accepts writes without having Consul's data, so we must not report success. The
-    // likely cause is that its servers were started outside Consul's gossip pool, and the error
-    // message says how to fix that.
+    // Tribune serves without having restored Consul's snapshot. The likely cause is that its
+    // servers were started outside Consul's gossip pool.
     if report.restored_backup_index.is_none() {
         return Err(Failure::text(NOT_IN_POOL));
     }
@@ -263,9 +258,7 @@ async fn undo(
     tribune: &Tribune,
     routes: &Routes,
 ) -> Result<(), Failure> {
-    // Ask Tribune whether it has begun to accept writes, which would rule out restarting Consul's
-    // servers. The saved progress may be enough to decide that. So if Tribune does not answer,
-    // print the error and continue.
+    // The journal may be enough to allow the undo, so continue even if Tribune does not answer.
     let report = tribune.report().await;
     if let Err(failure) = &report
         && let Some(message) = &failure.text
@@ -274,12 +267,8 @@ async fn undo(
     }
     decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
         .map_err(|halt| Failure::text(halt.to_string()))?;
-    // Consul must not be restarted if Tribune has begun to accept writes. The check above may have
-    // missed that, because a Tribune server that has only just found its leader can report an
-    // outdated mode.
-    //
-    // So also try a consistent read, which Tribune answers only once it accepts writes.
-    // `consul::confirm_leader` makes such a read, and works with Tribune as well as with Consul.
+    // A Tribune server that has only just found its leader can report an outdated mode. So also try
+    // a consistent read, which Tribune answers only once it accepts writes.
     if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
         return Err(Failure::text(Halt::HasServed.to_string()));
     }
@@ -322,14 +311,11 @@ async fn start_consul_servers(
     let began = Instant::now();
     let time_max = crate::timeout(flags, starts.is_manual())?;
     let switched_off = flags.list("stopped");
-    let is_started =
+    let needs_no_start =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
-        // Have each of Consul's servers started if it is not running yet, by the operator or by the
-        // operator's start command. The operator can name servers with `-stopped` whose machines
-        // will stay off. `is_started` accepts those too, so that we do not wait for them.
         let not_running = starts
-            .ask_for_rest(console, servers, NONE_SWITCHED_OFF, is_started)
+            .ask_for_rest(console, servers, NONE_SWITCHED_OFF, needs_no_start)
             .await?;
         let reason = match not_running {
             Some(names) => format!("these servers do not run: {names}"),
