@@ -1,7 +1,7 @@
 //! Converts an API response to the value that a watch's handler receives, or that `watch` prints.
 //! The value has the fields of the objects in Consul's Go client, in the same order.
 //! A *template*, such as `NODE`, is a JSON object that lists those fields with their defaults, and
-//! `reshape` makes a response match one.
+//! `shown` reshapes a response to match one.
 //!
 //! Invariant: a value depends only on the response, so equal values mean that nothing has changed.
 //!
@@ -44,8 +44,8 @@ pub(super) fn value(
 
     // If the answer is a list, choose how to convert its rows. Any other answer is returned here.
     let convert_row: fn(&Value) -> Value = match plan.kind {
-        Kind::Key | Kind::KeyPrefix => |row| reshape(&KV_PAIR, row),
-        Kind::Nodes => |row| reshape(&NODE, row),
+        Kind::Key | Kind::KeyPrefix => |row| shown(&KV_PAIR, row),
+        Kind::Nodes => |row| shown(&NODE, row),
         Kind::Service => instance,
         Kind::Query => {
             answer = answer
@@ -54,10 +54,10 @@ pub(super) fn value(
                 .ok_or_else(unexpected)?;
             instance
         }
-        Kind::Checks => |row| reshape(&CHECK, row),
-        Kind::Event => |row| reshape(&EVENT, row),
+        Kind::Checks => |row| shown(&CHECK, row),
+        Kind::Event => |row| shown(&EVENT, row),
         Kind::AgentService => return Ok(service(&answer)),
-        Kind::ConnectRoots => return Ok(reshape(&ROOTS, &answer)),
+        Kind::ConnectRoots => return Ok(shown(&ROOTS, &answer)),
         Kind::ConnectLeaf => return Ok(answer),
         Kind::Services if answer.is_object() => {
             answer.sort_all_objects();
@@ -94,14 +94,14 @@ fn drop_delivered_events(events: &mut Vec<Value>, last_event: u64) {
 /// If a field's name ends in `?` in the template, the field is omitted when it equals its default.
 /// If a field is `null` in the template, its map or list is copied without being reshaped.
 /// A list in the template holds one item, which is the template for each row.
-fn reshape(template: &Value, value: &Value) -> Value {
+fn shown(template: &Value, value: &Value) -> Value {
     match (template, value) {
         (Value::Object(fields), Value::Null | Value::Object(_)) => {
             let mut object = serde_json::Map::new();
             for (name, default) in fields {
                 let is_optional = name.ends_with('?');
                 let name = name.strip_suffix('?').unwrap_or(name);
-                let field = reshape(default, &value[name]);
+                let field = shown(default, &value[name]);
                 if !is_optional || field != *default {
                     object.insert(name.to_owned(), field);
                 }
@@ -109,7 +109,7 @@ fn reshape(template: &Value, value: &Value) -> Value {
             Value::Object(object)
         }
         (Value::Array(_), Value::Array(rows)) => {
-            rows.iter().map(|row| reshape(&template[0], row)).collect()
+            rows.iter().map(|row| shown(&template[0], row)).collect()
         }
         (Value::Null, Value::Object(_)) => {
             // Go prints the keys of a map in sorted order.
@@ -126,10 +126,10 @@ fn reshape(template: &Value, value: &Value) -> Value {
 /// Converts a row of the health API: an instance with its node and checks.
 fn instance(row: &Value) -> Value {
     json!({
-        "Node": reshape(&NODE, &row["Node"]),
+        "Node": shown(&NODE, &row["Node"]),
         "Service": service(&row["Service"]),
         "Checks": match &row["Checks"] {
-            Value::Array(checks) => checks.iter().map(|check| reshape(&CHECK, check)).collect(),
+            Value::Array(checks) => checks.iter().map(|check| shown(&CHECK, check)).collect(),
             other => other.clone(),
         },
     })
@@ -294,8 +294,8 @@ mod tests {
         #[test]
         fn any_answer_has_a_shape_and_shaping_twice_changes_nothing(value in any_json()) {
             for template in [&KV_PAIR, &NODE, &CHECK, &EVENT, &ROOTS] {
-                let once = reshape(template, &value);
-                prop_assert_eq!(&reshape(template, &once), &once);
+                let once = shown(template, &value);
+                prop_assert_eq!(&shown(template, &once), &once);
             }
             for shown in [instance, service] {
                 let once = shown(&value);
