@@ -253,8 +253,8 @@ fn of_shutdown(server: &AgentInfo) -> Finding {
         " or send SIGINT"
     };
     Finding::unchecked(format!(
-        "{LEAVE_WARNING} Check that your service manager does not run `consul leave`{sigint_clause}, \
-         and that it does not restart a stopped server."
+        "{LEAVE_WARNING} Check that your service manager does not run \
+         `consul leave`{sigint_clause}, and that it does not restart a stopped server."
     ))
 }
 
