@@ -1,5 +1,9 @@
 //! `/v1/txn`: runs several operations atomically. The `state` crate decides whether an operation
 //! succeeds; this module decodes the operations, submits them and encodes the results.
+//!
+//! `run` checks the operations, reserves memory for the response, and then calls `commit` or
+//! `read`. Before and after that, it collects the changed keys for the audit log.
+//!
 //! Invariant: an operation that could never succeed is rejected before anything is written.
 
 use std::sync::Arc;
@@ -72,13 +76,10 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             deleted_trees.push(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await);
         }
     }
-    let cause = || end_cause(&txn.ops);
+    let cause = || session_end_cause(&txn.ops);
     let ending_sessions = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
 
-    let reads_trees = txn
-        .ops
-        .iter()
-        .any(|op| matches!(op, TxnOp::Kv(KvOp::GetTree(_))));
+    let reads_trees = txn.ops.iter().any(is_get_tree);
     // `api` moves into the future below, so keep a handle for use outside it.
     let outer_api = api.clone();
     let transfer = call.transfer;
@@ -114,9 +115,13 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(reply)
 }
 
+fn is_get_tree(op: &TxnOp) -> bool {
+    matches!(op, TxnOp::Kv(KvOp::GetTree(_)))
+}
+
 /// Returns the nodes whose sessions these operations may invalidate, by changing the node itself or
 /// one of its services or checks.
-fn end_cause(ops: &[TxnOp]) -> Option<EndCause> {
+fn session_end_cause(ops: &[TxnOp]) -> Option<EndCause> {
     let nodes = ops.iter().filter_map(|op| match op {
         TxnOp::Node(verb, row) if *verb != Verb::Get => Some(row.node.clone()),
         TxnOp::Check(verb, row) if *verb != Verb::Get => Some(row.node.clone()),

@@ -42,8 +42,7 @@ pub const UNWANTED_BYTES_MAX: u64 = 64 << 10;
 /// bytes resets it, and the client would not see the response.
 pub const LINGER_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A request body up to this size is read without any accounting of its memory. Larger bodies must
-/// first reserve memory from a shared budget of [`BODIES_BYTES_MAX`].
+/// A request body up to this size needs no reservation in the memory budget for large bodies.
 pub const BODY_BYTES_FREE: usize = 16 << 10;
 
 /// The total memory that all large request bodies together may use. It is enough for 64 bodies of
@@ -208,9 +207,8 @@ impl IncomingBody {
         tokio::select! {
             biased;
             next = timeout_at(deadline, self.frame()) => next.map_err(|_| BodyError::TooSlow),
-            // Large request bodies share a limited amount of memory. `gives_way` completes if that
-            // memory has run out, and this request was chosen to be aborted because its client
-            // sends too slowly.
+            // The memory for large bodies has run out, and this request is aborted because its
+            // client sends too slowly.
             () = self.transfer.gives_way() => Err(BodyError::TooSlow),
         }
     }
@@ -228,9 +226,8 @@ impl IncomingBody {
             Some(bytes) => check_length(bytes)?,
             None => bytes_max,
         };
-        // `expected_bytes` is how much memory a large body will reserve from the budget that all
-        // request bodies share. A reservation larger than the whole budget could never succeed, so
-        // cap it. If a route allows an even longer body, the extra bytes are not accounted for.
+        // A reservation larger than the whole memory budget could not succeed, so cap it. If a
+        // route allows an even longer body, the extra bytes are not accounted for.
         let expected_bytes = length_max.min(BODIES_BYTES_MAX);
         let deadline = Instant::now() + BODY_TIME_MAX;
         let mut reservation = None;
@@ -248,13 +245,12 @@ impl IncomingBody {
             };
 
             let total_bytes = check_length(received.len() + chunk.len())?;
-            if received.is_empty()
+            let is_one_short_chunk = received.is_empty()
                 && total_bytes <= BODY_BYTES_FREE
-                && self.lock().body.is_end_stream()
-            {
-                // `chunk` points into hyper's read buffer, so return a copy. A handler may keep the
-                // body for a while, for example until a KV write is committed. Without the copy,
-                // that would keep hyper from reusing the buffer.
+                && self.lock().body.is_end_stream();
+            if is_one_short_chunk {
+                // Return a copy, because `chunk` points into hyper's read buffer. A handler that
+                // kept the body for a while would keep hyper from reusing that buffer.
                 return Ok(Bytes::copy_from_slice(&chunk));
             }
             if total_bytes > BODY_BYTES_FREE && reservation.is_none() {
@@ -276,9 +272,8 @@ impl IncomingBody {
         let Some(reservation) = reservation else {
             return Ok(received.freeze());
         };
-        // While a body is arriving, its request can be aborted to free memory if the client is
-        // slow. The body is now complete, so turn that off. `held` keeps the memory reserved until
-        // the last clone of the body is dropped.
+        // The body is complete, so its client can no longer be aborted for being slow. `held` keeps
+        // the memory reserved until the last clone of the body is dropped.
         reservation.client_is_done();
         let body = held(received, reservation);
         self.lock()._reserved_body = body.clone();

@@ -35,9 +35,8 @@ pub const SPEED_BYTES_MIN: u64 = 64 << 10;
 /// unless a single reservation needs more.
 const CLIENT_SHARE_DIVISOR: usize = 2;
 
-/// The progress of one HTTP connection. It counts the transferred bytes, from which the client's
-/// speed is computed. It also signals when the request must be aborted because the client is too
-/// slow and others need its memory.
+/// The progress of one HTTP connection: its requests, and the transferred bytes from which the
+/// client's speed is computed. It also tells the connection when its reservation is revoked.
 #[derive(Debug)]
 pub struct Transfer {
     /// The client's address. All connections from one address together may reserve only a part of a
@@ -132,8 +131,7 @@ impl Transfer {
         }
     }
 
-    /// Waits until this connection's memory reservation is revoked. That happens if the client
-    /// sends or reads too slowly while other requests need the memory.
+    /// Waits until this connection's memory reservation is revoked because the client is too slow.
     pub async fn gives_way(&self) {
         poll_fn(|context| self.poll_gives_way(context)).await;
     }
@@ -158,25 +156,20 @@ struct State {
     held_bytes: usize,
     /// How many bytes of the budget are reserved for each client address.
     clients: HashMap<IpAddr, usize>,
-    /// The size and client of each `Reservation` in this memory budget, keyed by
-    /// `Reservation::number`.
+    /// The record of each `Reservation` in this memory budget, keyed by `Reservation::id`.
     holdings: BTreeMap<u64, Holding>,
-    next_number: u64,
+    next_id: u64,
 }
 
-/// The memory that one HTTP request has reserved, and how fast its client sends or reads data. When
-/// memory runs out, the server frees some by aborting the request with the slowest client, if that
-/// client is below the minimum speed.
+/// A memory budget's record of one `Reservation`: its size, and the speed of its client.
 #[derive(Debug)]
 struct Holding {
     client: IpAddr,
     bytes: usize,
-    /// The client's connection, whose speed is measured. When memory runs out, the server aborts
-    /// requests whose clients send or read too slowly. This is `None` while the client is only
+    /// The client's connection, whose speed is measured. This is `None` while the client is only
     /// waiting for the server, so that the client is not blamed for that delay.
     transfer: Option<Arc<Transfer>>,
-    /// When we began to measure how fast the client sends or reads data. The speed decides whether
-    /// its request is aborted when memory runs out.
+    /// When the current measurement of the client's transfer speed began.
     measuring_since: Instant,
     /// The connection's `moved_bytes` at `measuring_since`.
     moved_bytes_at_start: u64,
@@ -189,7 +182,7 @@ struct Holding {
 pub struct Reservation {
     budget: Arc<MemoryBudget>,
     transfer: Arc<Transfer>,
-    number: u64,
+    id: u64,
 }
 
 impl MemoryBudget {
@@ -214,8 +207,8 @@ impl MemoryBudget {
     /// Creates a reservation of zero bytes for a connection, which can then grow.
     pub fn reservation(self: &Arc<Self>, transfer: &Arc<Transfer>) -> Reservation {
         let mut state = self.lock();
-        let number = state.next_number;
-        state.next_number += 1;
+        let id = state.next_id;
+        state.next_id += 1;
         let holding = Holding {
             client: counted_address(transfer.client),
             bytes: 0,
@@ -224,11 +217,11 @@ impl MemoryBudget {
             moved_bytes_at_start: transfer.moved_bytes.load(Ordering::Relaxed),
             speed: None,
         };
-        state.holdings.insert(number, holding);
+        state.holdings.insert(id, holding);
         Reservation {
             budget: self.clone(),
             transfer: transfer.clone(),
-            number,
+            id,
         }
     }
 
@@ -245,7 +238,7 @@ impl Reservation {
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         self.budget
             .lock()
-            .grow(self.number, bytes, self.budget.bytes_max)
+            .grow(self.id, bytes, self.budget.bytes_max)
     }
 
     /// Grows the reservation to `bytes`, even beyond the budget's limit, provided that no other
@@ -253,16 +246,13 @@ impl Reservation {
     #[must_use]
     pub fn grow_alone_to(&mut self, bytes: usize) -> bool {
         let mut state = self.budget.lock();
-        let own_bytes = state
-            .holdings
-            .get(&self.number)
-            .map(|holding| holding.bytes);
+        let own_bytes = state.holdings.get(&self.id).map(|holding| holding.bytes);
         let is_only_holder = own_bytes == Some(state.held_bytes);
         if !is_only_holder {
             return false;
         }
         let no_limit = usize::MAX;
-        state.grow(self.number, bytes, no_limit)
+        state.grow(self.id, bytes, no_limit)
     }
 
     /// Grows the reservation like [`Reservation::grow_to`], but waits up to `time_max` for other
@@ -288,11 +278,10 @@ impl Reservation {
         }
     }
 
-    /// Records that the client has finished sending its request body or reading its response. When
-    /// memory runs out, the server aborts requests with slow clients to free their reservations.
-    /// After this call, this reservation is exempt from that.
+    /// Records that the client has finished sending its request body or reading its response. After
+    /// this call, the reservation cannot be revoked because of a slow client.
     pub fn client_is_done(&self) {
-        if let Some(holding) = self.budget.lock().holdings.get_mut(&self.number) {
+        if let Some(holding) = self.budget.lock().holdings.get_mut(&self.id) {
             holding.transfer = None;
         }
     }
@@ -303,16 +292,14 @@ impl Reservation {
     /// The memory stays reserved until the client has read the response. If the client reads too
     /// slowly while other requests need the memory, its request is aborted.
     pub fn server_is_done(&mut self, bytes: usize) {
-        self.budget
-            .lock()
-            .replace(self.number, bytes, &self.transfer);
+        self.budget.lock().resize(self.id, bytes, &self.transfer);
         self.budget.freed.notify_waiters();
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.lock().release(self.number);
+        self.budget.lock().release(self.id);
         self.budget.freed.notify_waiters();
     }
 }
@@ -337,10 +324,10 @@ impl<B: AsRef<[u8]>, M> AsRef<[u8]> for GuardedBody<B, M> {
 }
 
 impl State {
-    /// Grows the reservation with the id `number` to `bytes`. If the budget is full, revokes the
-    /// reservations of slow clients to make room. Returns false if there is still not enough room.
-    fn grow(&mut self, number: u64, bytes: usize, bytes_max: usize) -> bool {
-        let Some(holding) = self.holdings.get(&number) else {
+    /// Grows the reservation `id` to `bytes`. If the budget is full, revokes the reservations of
+    /// slow clients to make room. Returns false if there is still not enough room.
+    fn grow(&mut self, id: u64, bytes: usize, bytes_max: usize) -> bool {
+        let Some(holding) = self.holdings.get(&id) else {
             return false;
         };
         let client = holding.client;
@@ -350,24 +337,21 @@ impl State {
         }
         let added_bytes = bytes - own_bytes;
 
-        // If the budget has no room for `added_bytes`, free memory by aborting the requests of the
-        // slowest clients, one at a time, until there is room.
+        // Revoke the reservations of the slowest clients, one at a time, until there is room.
         loop {
             let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
-            // One client address may normally use only a fraction of the memory budget. That limit
-            // is waived if this is the client's only request that holds memory. Otherwise a single
-            // large body could never fit.
+            // The memory limit per client address is waived for the client's only reservation.
+            // Otherwise a single large body might not fit at all.
             let has_other_reservations = client_bytes != own_bytes;
             let client_is_full = has_other_reservations
                 && client_bytes + added_bytes > bytes_max / CLIENT_SHARE_DIVISOR;
             if !client_is_full && self.held_bytes + added_bytes <= bytes_max {
                 break;
             }
-            // Each client address may use only a part of the memory budget. If this client is over
-            // that limit, free memory from its own requests, because aborting other clients would
-            // not help.
+            // If this client is over its own memory limit, revoke only its own reservations,
+            // because aborting other clients would not help.
             let only_client = client_is_full.then_some(client);
-            let Some(slowest) = self.slowest(number, only_client) else {
+            let Some(slowest) = self.slowest(id, only_client) else {
                 return false;
             };
             if let Some(transfer) = self.release(slowest) {
@@ -377,7 +361,7 @@ impl State {
 
         self.held_bytes += added_bytes;
         *self.clients.entry(client).or_default() += added_bytes;
-        if let Some(holding) = self.holdings.get_mut(&number) {
+        if let Some(holding) = self.holdings.get_mut(&id) {
             if own_bytes == 0 {
                 // Start measuring the client's transfer speed only now, so that the time spent
                 // waiting for memory does not make the client look slow.
@@ -388,13 +372,10 @@ impl State {
         true
     }
 
-    /// Changes the size of the reservation with the id `number` to `bytes`, even if that exceeds
-    /// the memory budget. This is called once a response is built.
-    ///
-    /// It also starts to measure how fast the client reads the response on the connection
-    /// `transfer`, because slow clients are aborted when memory runs out.
-    fn replace(&mut self, number: u64, bytes: usize, transfer: &Arc<Transfer>) {
-        let Some(holding) = self.holdings.get_mut(&number) else {
+    /// Sets the size of the reservation `id` to `bytes`, even if that exceeds the memory budget.
+    /// Also starts to measure how fast the client reads its response on the connection `transfer`.
+    fn resize(&mut self, id: u64, bytes: usize, transfer: &Arc<Transfer>) {
+        let Some(holding) = self.holdings.get_mut(&id) else {
             return;
         };
         let client_bytes = self.clients.entry(holding.client).or_default();
@@ -412,10 +393,10 @@ impl State {
     /// address are considered.
     fn slowest(&mut self, except: u64, only_client: Option<IpAddr>) -> Option<u64> {
         let now = Instant::now();
-        let mut slowest_number = None;
+        let mut slowest_id = None;
         let mut slowest_speed = SPEED_BYTES_MIN;
-        for (&number, holding) in &mut self.holdings {
-            if number == except || holding.bytes == 0 {
+        for (&id, holding) in &mut self.holdings {
+            if id == except || holding.bytes == 0 {
                 continue;
             }
             if only_client.is_some_and(|client| client != holding.client) {
@@ -426,19 +407,19 @@ impl State {
             };
             if speed < slowest_speed {
                 slowest_speed = speed;
-                slowest_number = Some(number);
+                slowest_id = Some(id);
             }
         }
-        slowest_number
+        slowest_id
     }
 
-    /// Removes the reservation with the id `number`, which returns its bytes to the memory budget.
+    /// Removes the reservation `id`, which returns its bytes to the memory budget.
     ///
-    /// A reservation can be taken away from a slow client that is still sending or reading. In that
-    /// case this returns the client's connection. The caller must abort the request on it, so that
-    /// the memory is really freed.
-    fn release(&mut self, number: u64) -> Option<Arc<Transfer>> {
-        let holding = self.holdings.remove(&number)?;
+    /// Returns the client's connection if the client is still sending or reading. To revoke the
+    /// reservation, the caller must abort the request on that connection, so that the memory is
+    /// really freed.
+    fn release(&mut self, id: u64) -> Option<Arc<Transfer>> {
+        let holding = self.holdings.remove(&id)?;
         self.held_bytes -= holding.bytes;
         if let Some(client_bytes) = self.clients.get_mut(&holding.client) {
             *client_bytes -= holding.bytes;

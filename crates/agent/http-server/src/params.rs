@@ -1,10 +1,18 @@
 //! Percent-decoding and query strings with Go's rules.
+//!
+//! A script that appends `?token=` to a URL that already has a query puts its ACL token inside
+//! another parameter. `Params` can find such a misplaced token, and `shown_target` hides it, along
+//! with other secrets, from the log.
+//!
 //! Invariant: any bytes can be parsed. A malformed pair is ignored, as in Go.
 
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use tribune_ordering::Order as _;
+
+/// What the log shows in place of a secret.
+const HIDDEN: &str = "<hidden>";
 
 /// The parameters of a query string, in the order they were sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,19 +47,15 @@ impl Params {
         self.find(name).unwrap_or_default()
     }
 
-    /// Returns the first value of `name`, cut off before any `?token=`. A token ends up in a value
-    /// if a script appends `?token=` to a URL that already has a query. Use this method for values
-    /// that are stored or logged, so that the token does not leak.
+    /// Returns the first value of `name`, cut off before any `?token=`. Use this method for values
+    /// that are stored or logged, so that a misplaced ACL token does not leak.
     pub fn public(&self, name: &str) -> &str {
         let (before_token, _token) = split_at_token(self.get(name));
         before_token
     }
 
-    /// Finds an ACL token that has ended up inside another query parameter. That happens if a
-    /// script appends `?token=` to a URL that already has a query.
-    ///
-    /// The token is usually in a parameter's value, as in `?dc=dc1?token=secret`. If the script
-    /// percent-encodes what it appends, the token can also be in a parameter's name, as in
+    /// Finds an ACL token that was appended to another query parameter. It is usually in the value,
+    /// as in `?dc=dc1?token=secret`. If it was percent-encoded, it can also be in the name, as in
     /// `?recurse%3Ftoken%3Dsecret`.
     pub fn misplaced_token(&self) -> Option<&str> {
         self.pairs.iter().find_map(|(name, value)| {
@@ -124,8 +128,7 @@ impl Params {
 }
 
 /// Splits a query parameter at `?token=`, and returns the text before it and the ACL token after
-/// it, if there is one. A token ends up inside another parameter when a script appends `?token=` to
-/// a URL that already has a query.
+/// it, if there is one.
 fn split_at_token(value: &str) -> (&str, Option<&str>) {
     const NAME: &str = "token=";
     for (position, _) in value.match_indices('?') {
@@ -194,9 +197,6 @@ fn path_without_secrets(path: &str) -> String {
         None => path.to_owned(),
     }
 }
-
-/// What the log shows in place of a secret.
-const HIDDEN: &str = "<hidden>";
 
 /// Decodes a name or value from a query string, in which `+` stands for a space.
 fn decode_plus(text: &str) -> Option<String> {

@@ -34,12 +34,9 @@ pub const GZIP_BYTES_MIN: usize = 1400;
 /// use at most [`ANSWERS_BYTES_MAX`].
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
-/// The agent has a memory budget for HTTP responses that clients have not read yet. A response that
-/// reuses a cached body of at most this size does not count against that budget. Many clients can
-/// share one such body, and it takes little memory.
-///
-/// With a larger cached body, each response counts with the body's full size. Otherwise a few slow
-/// clients could keep a lot of memory in use without being counted.
+/// A response that reuses a cached body of at most this size is not charged to the memory budget,
+/// because many clients can share that body. A larger cached body is charged in full to each
+/// response, or a few slow clients could keep a lot of memory in use without being counted.
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
 /// The memory budget for all large responses, until their clients have read them.
@@ -73,8 +70,7 @@ pub struct Reply {
     /// reserved none.
     pub reservation: Option<Reservation>,
     /// `Some` if this request built a large body and cached it for other requests. The memory for
-    /// that body is already reserved. While the `Reading` value exists, the server may abort this
-    /// request if memory runs short and the client reads too slowly.
+    /// that body is already reserved.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -94,14 +90,13 @@ pub enum ErrorCause {
     MissingToken,
 }
 
-/// Says where to cache the compressed body of a response. Requests that get the same query result
-/// share one `SharedAnswer`, which holds that result and a cache of the bodies that were built from
-/// it. `form` is the key in that cache.
+/// Says where to cache the compressed body of a response.
 #[derive(Debug)]
 pub struct PackedBody {
+    /// The query result that several requests share, with a cache of the bodies built from it.
     pub answer: Arc<SharedAnswer>,
-    /// A query result caches several encodings of itself, such as compact or pretty JSON, each
-    /// under a number. This is the number for the compressed body of this response.
+    /// The key of this compressed body in the query result's cache. Each encoding, such as compact
+    /// or pretty JSON, has its own key.
     pub form: usize,
 }
 
@@ -232,14 +227,12 @@ impl Reply {
     /// Small bodies are exempt. The threshold is `ANSWER_BYTES_FREE`, or `SHARED_BYTES_FREE` for a
     /// body that other responses share. Call this after `gzipped`, which replaces the body.
     pub async fn reserve(&mut self, budget: &Arc<MemoryBudget>, transfer: &Arc<Transfer>) -> bool {
-        // `self.packed` points to the query result that this body was built from, so that the
-        // compressed body can be cached there. Compression is done by now. Drop the pointer, or a
-        // slow client would keep the whole query result in memory.
+        // Compression is done, so drop the pointer to the cached query result. Otherwise a slow
+        // client would keep that whole result in memory.
         self.packed = None;
         if let Some(reading) = self.reading.take() {
-            // Memory was reserved for this body when it was built, so reserve nothing more. Attach
-            // `reading` to the body. As long as that guard exists, the server knows that this
-            // client is still reading, and can abort it if it is too slow and memory runs short.
+            // Memory was reserved for this body when it was built. Only attach the `reading` guard,
+            // which marks the client as still reading until the body is dropped.
             self.body = held(mem::take(&mut self.body), reading);
             return true;
         }
@@ -247,9 +240,8 @@ impl Reply {
         let bytes = self.body.len();
         let reservation = match self.reservation.take() {
             Some(mut reservation) => {
-                // Before building the body, the handler reserved memory for its estimated size.
-                // Adjust that reservation to the real size, and start to measure how fast the
-                // client reads.
+                // The handler reserved memory for the body's estimated size. Adjust that to the
+                // real size, and start to measure how fast the client reads.
                 reservation.server_is_done(bytes);
                 reservation
             }
@@ -297,10 +289,9 @@ pub struct Reading(Arc<Reservation>);
 
 impl Drop for Reading {
     fn drop(&mut self) {
-        // When memory for HTTP responses runs short, the server frees some by aborting clients that
-        // read slowly. This client has finished with its response, so record that it must not be
-        // aborted. The body may stay in memory because it is cached, but aborting this client would
-        // not free it.
+        // This client has finished with its response, so it must no longer be aborted as too slow.
+        // The body may stay in memory because it is cached, but aborting this client would not free
+        // it.
         self.0.client_is_done();
     }
 }

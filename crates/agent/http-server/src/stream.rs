@@ -73,11 +73,8 @@ pub struct Heads {
     bytes_max: usize,
     /// The bytes received since the last request was answered.
     bytes: usize,
-    /// The number of requests that had begun on this connection when `self.bytes` was last updated.
-    ///
-    /// `self.bytes` measures the headers of the next request, so that memory can be reserved for
-    /// long ones. When the connection's request count moves past this number, those headers are
-    /// complete, and `self.bytes` starts again at 0.
+    /// The connection's request count when `bytes` was last updated. A higher count means that the
+    /// measured headers are complete.
     requests: u64,
     /// The memory reserved from `budget` for a long request line and headers. It stays reserved
     /// after the request ends, because hyper's buffer never shrinks.
@@ -93,11 +90,9 @@ struct Stall {
 }
 
 impl<S> ClientStream<S> {
-    /// Wraps a client's stream. `lines` percent-encodes the characters in request lines that hyper
-    /// would reject.
-    ///
-    /// `first_bytes` is any input that the caller has already read from `stream`. It is passed to
-    /// hyper first and unchanged, so it must already have been encoded by `lines`.
+    /// Wraps a client's stream. `first_bytes` is any input that the caller has already read from
+    /// it. That input is passed to hyper first and unchanged, so `lines` must already have
+    /// percent-encoded it.
     pub fn new(
         stream: S,
         transfer: Arc<Transfer>,
@@ -161,12 +156,8 @@ impl<S> ClientStream<S> {
             .get_or_insert_with(|| Box::pin(sleep(time_max)));
         ready!(timer.as_mut().poll(context));
 
-        // The client has closed its sending side, and the time limit for sending it more of the
-        // response has passed. Normally, report the end of input, which makes hyper close the
-        // connection.
-        //
-        // But if a write is blocked (`stall`), the response is ready and the client is just reading
-        // it slowly. Keep the connection open then. Blocked writes have a separate time limit, in
+        // If a write is blocked, the response is ready and the client is just reading it slowly.
+        // Keep the half-closed connection open then: blocked writes have their own time limit, in
         // `poll_overdue`.
         if self.stall.is_some() {
             Poll::Pending
@@ -181,9 +172,8 @@ impl<S> ClientStream<S> {
     fn restart_half_close_timer(&mut self, context: &Context<'_>) {
         let old_timer = self.half_close.take();
         if old_timer.is_some() {
-            // We have just removed the timer that closes a half-closed connection. Only `poll_read`
-            // starts a new timer, so wake the task to make hyper call `poll_read`. Otherwise the
-            // connection might never time out.
+            // Only `poll_read` starts a new half-close timer, so wake the task to make hyper call
+            // it. Otherwise the connection might never time out.
             context.waker().wake_by_ref();
         }
     }
@@ -247,15 +237,14 @@ impl Heads {
     /// # Errors
     /// If the memory budget has no room for the headers.
     pub fn take(&mut self, bytes: usize, transfer: &Arc<Transfer>) -> io::Result<()> {
-        // We count the bytes of each request's headers, so that we can reserve memory for unusually
-        // long ones. If another request has begun since the last call, restart the count. The count
-        // is only an estimate, because one read from the socket may span two requests.
+        // Restart the count of header bytes if another request has begun. The count is only an
+        // estimate, because one read from the socket may span two requests.
         if transfer.requests() != self.requests {
             self.bytes = 0;
             self.requests = transfer.requests();
         }
-        // This function accounts only for request headers. Bytes that arrive while a handler is
-        // running are part of the request body, whose memory is accounted for elsewhere.
+        // Bytes that arrive while a handler is running belong to the request body, whose memory is
+        // accounted for elsewhere.
         if transfer.is_in_request() {
             return Ok(());
         }
@@ -325,9 +314,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         }
         if self.stall.is_some() {
             self.stall = None;
-            // A blocked write has completed. If the client has closed its sending side, the timer
-            // that then closes the connection may have expired while the write was blocked. Restart
-            // that timer, so that the server has time to send the next part of the response.
+            // The timer of a half-closed connection may have expired while the write was blocked.
+            // Restart it, so that the server has time to send the next part of the response.
             self.restart_half_close_timer(context);
         }
         polled

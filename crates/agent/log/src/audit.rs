@@ -24,18 +24,16 @@ use super::file::{ClockReading, LogFile, Rotation};
 
 /// The limit on the total size of the lines that are queued for one file.
 const AUDIT_BYTES_MAX: usize = 16 << 20;
-/// If an audit log file has `delivery_guarantee = "enforced"` and more than this many bytes are
-/// queued for it, the agent refuses new requests that need auditing. The rest of the queue is kept
-/// for the lines of requests that are already running.
+/// New requests that need auditing are refused while more than this many bytes are queued for an
+/// enforced audit log file. The rest of the queue is kept for requests that are already running.
 const BACKLOG_BYTES_MAX: usize = AUDIT_BYTES_MAX / 4;
 /// The disk space that is reserved beyond the end of the file, enough for thousands of lines.
 const RESERVED_BYTES: u64 = 1 << 20;
 /// How often a failed write to an audit log file is retried. While there is nothing to write, the
 /// writer checks equally often that the file still exists and has disk space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest wait for lines to be written to an audit log file. It applies at shutdown. It also
-/// applies with `delivery_guarantee = "enforced"`, where the response to an audited request is held
-/// back until that request is recorded in the file.
+/// The longest wait for lines to be written to an audit log file. It applies at shutdown, and to a
+/// response that an enforced file holds back until its request is recorded.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The audit log, which writes each line to all of its sinks. It is disabled if it has no sinks.
@@ -67,16 +65,12 @@ struct Queue {
     added: u64,
     /// The number of lines that did not fit into the queue, and whose loss is not logged yet.
     dropped: u64,
-    /// True if the last attempt to write audit lines or to reserve disk space for them failed or
-    /// timed out. If this audit file is configured with `delivery_guarantee = "enforced"`, the
-    /// agent then refuses new requests.
+    /// True if the last attempt to write audit lines, or to reserve disk space for them, failed or
+    /// timed out. If the audit log file is enforced, the agent then refuses new requests.
     is_failing: bool,
-    /// True if nothing can be written to the audit file at all. HTTP responses then stop waiting
-    /// for their audit lines to be written, and the writer thread retries only once per
-    /// `RETRY_INTERVAL`.
-    ///
-    /// If this is true, so is `is_failing`. The reverse does not hold: if writes still work, but no
-    /// further disk space could be preallocated, only `is_failing` is set.
+    /// True if nothing can be written to the audit log file at all, so that responses stop waiting
+    /// for their lines. This implies `is_failing`. If writes work and only the reservation of disk
+    /// space fails, this is false.
     is_stuck: bool,
 }
 
@@ -145,8 +139,8 @@ impl AuditLog {
         }
     }
 
-    /// Waits until the lines queued so far are in every audit log file that has `delivery_guarantee
-    /// = "enforced"`.
+    /// Waits until the lines queued so far are in every audit log file whose `delivery_guarantee`
+    /// is `enforced`.
     pub async fn await_enforced(&self) {
         for sink in self.sinks.iter().filter(|sink| sink.config.is_enforced) {
             sink.await_written().await;
@@ -217,17 +211,15 @@ impl Sink {
             Ok(written) => written,
             Err(error) => return self.report_stuck(error),
         };
-        // `write_queued` tries to preallocate disk space for future audit lines. If that failed,
-        // try once more. The failure may have concerned an old file, which has since been replaced
-        // because it was deleted or rotated.
+        // If no disk space could be reserved, try once more. The failure may have concerned an old
+        // file, which has since been replaced because it was deleted or rotated.
         let reserved = if written.is_reserved {
             Ok(())
         } else {
             written.file.reserve(RESERVED_BYTES)
         };
-        // Keep the audit log file open only if disk space could be preallocated in it. Otherwise
-        // close it, so that the next attempt opens it again. An operator may have deleted the old
-        // file by then, to free disk space.
+        // Without reserved disk space, let the audit log file close, so that the next attempt opens
+        // it again. An operator may have deleted the old file by then, to free disk space.
         if reserved.is_ok() {
             *file = Some(written.file);
         }
@@ -235,9 +227,9 @@ impl Sink {
         self.report(reserved, is_stuck);
     }
 
-    /// Opens the audit log file if necessary, tries to preallocate disk space for future lines, and
-    /// writes the queued lines. If the preallocation fails because the disk is full, the queued
-    /// lines are written anyway. They normally fit into space that was preallocated earlier.
+    /// Opens the audit log file if necessary, tries to reserve disk space for future lines, and
+    /// writes the queued lines. They are written even if the disk is too full for the reservation,
+    /// because they normally fit into space that was reserved earlier.
     fn write_queued(&self, file: Option<LogFile>) -> io::Result<WrittenFile> {
         let mut file = match file {
             Some(file) => file,

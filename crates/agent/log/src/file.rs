@@ -20,6 +20,7 @@ use super::format::now_ms;
 
 /// The number of digits in the timestamp of a rotated file, which counts nanoseconds since 1970.
 const STAMP_DIGITS: usize = 19;
+const NANOS_PER_MS: u128 = 1_000_000;
 
 /// When the file is rotated, and how many rotated files are kept.
 #[derive(Clone, Copy, Debug)]
@@ -100,9 +101,9 @@ impl LogFile {
     /// If a file operation fails. The line may be lost.
     pub fn write(&mut self, line: &[u8], now: ClockReading) -> io::Result<()> {
         if self.is_stream {
-            // This "file" may really be the standard output or error, where the agent prints its
-            // ordinary log too. Lock the standard output, so that no other log line lands in the
-            // middle of a long `line`.
+            // The agent prints its ordinary log to the standard output too. If this file is a
+            // standard stream, take the lock, so that no other log line lands in the middle of a
+            // long `line`.
             let _lock = self.is_standard.then(|| io::stdout().lock());
             return self.file.write_all(line);
         }
@@ -177,7 +178,7 @@ impl LogFile {
     fn next_rotated_path(&self, now: ClockReading) -> io::Result<PathBuf> {
         let (directory, stem, extension) = split_path(&self.path);
         // As in Consul, the name of a rotated file contains the nanoseconds since 1970.
-        let mut stamp = u128::from(now.wall_ms) * 1_000_000;
+        let mut stamp = u128::from(now.wall_ms) * NANOS_PER_MS;
         let prunes_files = self.rotation.files_max > 0;
         if prunes_files && let Some((newest, _)) = self.rotated_files()?.last() {
             // Pruning deletes the files with the lowest timestamps, so a new timestamp must be the
@@ -196,7 +197,8 @@ impl LogFile {
     /// Deletes the oldest rotated files if there are more than the limit allows.
     fn prune(&self) -> io::Result<()> {
         let files_max = usize::try_from(self.rotation.files_max).unwrap_or(0);
-        if files_max == 0 {
+        let is_unlimited = files_max == 0;
+        if is_unlimited {
             return Ok(());
         }
         let rotated = self.rotated_files()?;

@@ -66,6 +66,9 @@ pub struct Listening {
 /// make room for a new one, the old one stays subscribed for a moment longer.
 pub const LISTENERS_MAX: usize = 128;
 
+/// The time limit for a flush, so that a suspended terminal cannot keep the process from exiting.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
+
 static INSTALLED: OnceLock<Log> = OnceLock::new();
 
 /// Validates `syslog_facility` without connecting to the syslog daemon.
@@ -227,9 +230,6 @@ fn tracing_level(level: LogLevel) -> Level {
         LogLevel::Trace => Level::TRACE,
     }
 }
-
-/// The time limit for a flush, so that a suspended terminal cannot keep the process from exiting.
-const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,12 @@
 //! Decides which of Consul's agents a server reports as lacking a valid certificate. It does no IO.
 //!
-//! A broken agent tries every server, so all of them report it. Once repaired, it connects to only
-//! one. That server therefore announces the repair in a gossip tag, until the others have stopped
-//! reporting the agent.
+//! A server that refuses an agent's certificate or signing request reports the agent to operators,
+//! in the gossip tag `UNCERTIFIED_AGENT`. A broken agent tries every server, so all of them report
+//! it. Once repaired, it connects to only one. That server stores a *proof* that the agent works,
+//! and announces it in the tag `CERTIFIED_AGENT` until the others have stopped reporting the agent.
+//!
+//! `refuse` and `prove` record what happens, and `update` computes both tags from that.
+//!
 //! Invariant: when a server refuses an agent, it discards any earlier proof that the agent works.
 
 use std::collections::{HashMap, HashSet};
@@ -21,23 +25,18 @@ pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// The maximum number of refused Consul agents that a server names in one gossip tag, because the
 /// size of tags is limited. The server's log still mentions every refused agent.
 pub(crate) const NAMES_MAX: usize = 32;
-/// A server remembers which Consul agents have shown it a valid certificate, so that it can correct
-/// other servers that still list them as lacking one. This is the maximum number of agents that it
-/// remembers. It equals the number of connections that a server accepts.
-///
-/// Beyond this limit, a repaired agent may stay on the other servers' lists until `AGENT_SHOWN_FOR`
-/// has passed.
+/// The maximum number of Consul agents for which a server remembers a valid certificate. It equals
+/// the number of connections that a server accepts. Beyond this limit, other servers may keep
+/// reporting a repaired agent until `AGENT_SHOWN_FOR` has passed.
 const PROOFS_MAX: usize = 8192;
 
-/// Evidence that a Consul agent's certificate works. Servers keep a list, for operators, of the
-/// agents that had a certificate problem. This evidence takes an agent off that list.
-///
-/// The variants are ordered from weaker to stronger evidence.
+/// Proof that a Consul agent's certificate works, which ends the reports that it lacks a valid one.
+/// The variants are ordered from weaker to stronger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Proof {
     /// The agent has connected with a valid certificate.
     Connected,
-    /// A server has signed a new certificate for the agent. This is the only evidence that a failed
+    /// A server has signed a new certificate for the agent. This is the only proof that a failed
     /// renewal has been fixed. A successful connection would not prove that, because the agent's
     /// old certificate works until it expires.
     Signed,
@@ -58,32 +57,20 @@ impl Proof {
 pub(crate) struct CertificateRefusals {
     /// The agents whose certificate or signing request this server has refused, by name.
     refused: SortedMap<String, LastRefusal>,
-    /// For each Consul agent, the latest evidence that its certificate is valid. If another server
-    /// reports by gossip that the agent has no valid certificate, this server uses the evidence to
-    /// correct that report.
-    ///
-    /// The key is the agent's address, because looking up its name in the gossip pool for every
-    /// connection would take too long.
-    ///
-    /// An entry is removed in three cases:
-    /// - This server refuses the agent's certificate or signing request.
-    /// - The entry is older than `AGENT_SHOWN_FOR`.
-    /// - All servers that had reported the agent have withdrawn their reports. The entry has then
-    ///   served its purpose, and could wrongly contradict a later report.
+    /// The latest proof that each Consul agent's certificate works. The key is the agent's address,
+    /// because looking up its name in the gossip pool for every connection would take too long.
     proofs: HashMap<IpAddr, StoredProof>,
-    /// The agents that another server reports as lacking a valid certificate, but that have shown a
-    /// valid one to this server. This server lists them in its gossip tag `CERTIFIED_AGENT`, so
-    /// that the other server stops reporting them.
+    /// The agents whose working certificate this server announced in the last `update`, to correct
+    /// the reports of other servers.
     announced: HashSet<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct LastRefusal {
     at: Instant,
-    /// The evidence that this server needs before it stops reporting that a Consul agent has a
-    /// certificate problem. If the server has refused to renew the agent's certificate, this is
-    /// `Proof::Signed`: the agent must obtain a new one. After any other refusal, a successful
-    /// connection is enough.
+    /// The proof that ends the report of this agent's certificate problem. After a refused renewal,
+    /// the agent must obtain a new certificate. After any other refusal, a successful connection is
+    /// enough.
     needs: Proof,
 }
 
@@ -108,11 +95,7 @@ impl CertificateRefusals {
     }
 
     /// Records that this server has refused the certificate or the signing request of the Consul
-    /// agent `name`. The server then lists the agent in a gossip tag, so that an operator can learn
-    /// of the problem.
-    ///
-    /// `needs` says what the agent must do to get off that list: connect successfully, or obtain a
-    /// new certificate.
+    /// agent `name`. `needs` says what the agent must do so that the server stops reporting it.
     pub fn refuse(&mut self, name: &str, address: IpAddr, needs: Proof, now: Instant) {
         self.proofs.remove(&address);
         if self.refused.len() < NAMES_MAX || self.refused.contains_key(name) {
@@ -136,15 +119,8 @@ impl CertificateRefusals {
         }
     }
 
-    /// Computes two lists of Consul agents, which this server publishes as gossip tags. `own_name`
-    /// is this server's name.
-    ///
-    /// The first list is for operators. It has the agents whose TLS certificate or signing request
-    /// this server has recently refused.
-    ///
-    /// The second list has the agents that another server still reports in that way, but whose
-    /// certificates have since worked with this server. A repaired agent connects to only one
-    /// server, so the other servers need this list to learn of the repair.
+    /// Drops outdated refusals and proofs, and computes this server's two gossip tags about the
+    /// certificates of Consul's agents. `own_name` is this server's name.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
         self.proofs.retain(|_, stored| is_recent(stored.at, now));
         self.drop_settled_refusals(members, own_name, now);
@@ -168,12 +144,9 @@ impl CertificateRefusals {
                 .proofs
                 .get(&address)
                 .is_some_and(|stored| stored.proof >= refusal.needs);
-            // This server has refused a Consul agent because of a certificate problem. Check
-            // whether another server has announced by gossip that the problem is solved.
-            //
-            // An announcement says either that the agent has connected successfully, or that it has
-            // received a new certificate. A new certificate solves any problem. A successful
-            // connection counts only if `refusal.needs` asks for no more than that.
+            // Another server may have announced by gossip that the agent's certificate works. A new
+            // certificate solves any problem. A successful connection counts only if
+            // `refusal.needs` asks for no more than that.
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
             let is_repaired =
@@ -182,13 +155,11 @@ impl CertificateRefusals {
         });
     }
 
-    /// Another server may list a Consul agent as lacking a valid certificate, although the agent
-    /// has since presented a valid one to this server, or received one from it. This function finds
-    /// those agents, and returns one line for each. The lines go into the gossip tag
-    /// `CERTIFIED_AGENT`, which tells the other server to take the agents off its list.
+    /// Returns the lines of the gossip tag `CERTIFIED_AGENT`: one for each Consul agent that
+    /// another server reports as lacking a valid certificate, although this server has proof that
+    /// it works.
     ///
-    /// Once an agent is off the lists of all other servers, this function also removes its entry
-    /// from `self.proofs`.
+    /// Also discards an agent's proof once the other servers have withdrawn their reports.
     fn announce_repairs(&mut self, members: &Members, own_name: &str) -> Vec<String> {
         let mut certified = Vec::new();
         let mut announced = HashSet::new();
@@ -200,12 +171,8 @@ impl CertificateRefusals {
                 announced.insert(address);
             }
         }
-        // If another server wrongly reports that a Consul agent lacks a valid certificate, we
-        // correct it by gossip, using our evidence in `self.proofs`. `self.announced` holds the
-        // agents for which we did so last time, and `announced` those for which we still do.
-        //
-        // Once a correction has worked, delete the evidence for it. Otherwise, if the agent's
-        // certificate broke again, we would use the old evidence to contradict a true report.
+        // Discard the proofs that were announced last time, but are no longer needed. If the
+        // agent's certificate broke again, an old proof would contradict a true report.
         for address in self.announced.difference(&announced) {
             self.proofs.remove(address);
         }

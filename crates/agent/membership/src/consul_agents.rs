@@ -36,30 +36,22 @@ use crate::pool_marks::{self, MET_CONSUL};
 use crate::stepping_back::{self, ClaimTracker};
 use crate::{LanPool, refused_agents, storage};
 
-/// Before this server advertises itself to Consul's agents, it may have to fetch an up-to-date
-/// member list from another member of the gossip pool. This is how long it waits for that list
-/// before it asks a different member.
+/// How long this server waits for another gossip member's list of members, before it asks a
+/// different member.
 const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// `follow_pool` sleeps this many times as long as it took to examine the members, which limits its
 /// CPU use in a large pool that changes constantly.
 const REST_FACTOR: u32 = 9;
-/// The timeout of the blocking query that watches the cluster's mode. The mode says whether the
-/// cluster serves normally, rejects writes, or also hides from Consul's agents.
+/// The timeout of the blocking query that watches the cluster's mode.
 const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// How long a client agent waits before it reports that the pool has only Consul's servers, because
 /// it may find Tribune's servers a moment later.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
-/// The time that we allow for a gossip message to reach the whole pool. When a Consul server is
-/// restarted after a migration, `confirm_returns` tells all members several times that the server
-/// is back. It waits this long before each of those announcements.
+/// The time that is allowed for a gossip message to reach the whole pool.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
-/// How many times this server tells the gossip pool that a Consul server has returned. A migration
-/// to Tribune marks Consul's servers as having left. If they are restarted later, this message
-/// clears the mark. Otherwise they would consider each other unhealthy, although they are running.
-///
-/// The message has no effect on a member that has not yet noticed the restart. Some members take
-/// longer to notice, so the message is repeated.
+/// How many times this server tells the gossip pool that a Consul server has returned. The message
+/// has no effect on a member that has not yet noticed that server's restart, so it is repeated.
 const CONFIRMATIONS: usize = 3;
 /// How long after startup this server waits before it looks for Consul servers in its gossip pool.
 /// The agents in `retry_join` are assumed to answer within this time, if they are running.
@@ -94,10 +86,8 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     }
 }
 
-/// Decides whether this server advertises itself to Consul's agents (with the gossip tag
-/// `role=consul`) and answers their RPCs. That depends mainly on whether Consul's own servers are
-/// in the gossip pool, and on how far a migration from Consul has got. The decision is made again
-/// whenever either changes, until this server leaves the pool.
+/// Runs the tasks that decide whether this server offers itself to Consul's agents and answers
+/// their RPCs, until the server leaves the gossip pool.
 ///
 /// Returns immediately if the pool has a gossip label, because Consul's agents cannot join it then.
 pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeConfig) {
@@ -136,10 +126,8 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
     }
 }
 
-/// Watches the cluster's `Mode` setting, and copies each new value into `candidate`. That channel
-/// holds the facts from which this server decides whether to advertise itself to Consul's agents.
-/// The mode is one of them, because it can order the servers to hide from those agents during a
-/// migration.
+/// Watches the cluster's mode, and copies each new value into `candidate`. That channel holds the
+/// facts from which this server decides whether to offer itself to Consul's agents.
 async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     let mut index = Index(0);
     loop {
@@ -163,21 +151,20 @@ async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
 /// Sets or removes the gossip tag `role=consul`, which makes Consul's agents use this server.
 /// `Candidate::offers_itself` has the rules for that decision.
 ///
-/// The decision is made again whenever the pool's members change, or the channel `candidates`
-/// delivers a new state of this server, such as that it has caught up with the Raft log.
+/// Each iteration examines the pool's members, publishes whether this server answers Consul's
+/// agents, changes the role if needed, and updates the tags about other clusters. It then waits
+/// until the members or this server's own state change.
 async fn follow_pool(
     pool: &LanPool,
     gossip: &Gossip,
     server: &Server,
-    mut candidates: watch::Receiver<Candidate>,
+    mut candidate_changes: watch::Receiver<Candidate>,
     datacenter: &str,
 ) -> Result<(), Stopped> {
     let mut members = gossip.watch();
     let mut knows_pool = gossip.knows_pool();
     let mut is_offered = false;
-    // Before this server advertises itself to Consul's agents, it may need an up-to-date list of
-    // the gossip pool's members, so that it overlooks no Consul server. This flag is true if the
-    // previous iteration of the loop has just fetched that list.
+    // True if the previous iteration has just fetched the member list from another gossip member.
     let mut has_fresh_list = false;
     let mut exchange_attempts = 0;
     let mut logged_policy = ServingPolicy::default();
@@ -186,11 +173,10 @@ async fn follow_pool(
     let mut claim_tracker = has_own_tag(pool, SERVES_CONSUL).then(|| ClaimTracker::new(pool));
     loop {
         let began = Instant::now();
-        // `knows_pool` becomes true once we know all members of the gossip pool. Read it before the
-        // member list. In the other order, we could read a partial list, then see the flag set, and
-        // wrongly take that list for complete.
+        // Read `knows_pool` before the member list. In the other order, we could read a partial
+        // list, then see the flag set, and wrongly take that list for complete.
         let is_list_complete = *knows_pool.borrow_and_update();
-        let mut candidate = *candidates.borrow_and_update();
+        let mut candidate = *candidate_changes.borrow_and_update();
         let (census, other_servers) = {
             let members = members.borrow_and_update();
             (
@@ -212,40 +198,30 @@ async fn follow_pool(
         }
         server.set_consul_quorum(policy.consul_quorum);
 
-        // This server may have taken over the address of a Consul server, so Consul's agents may
-        // call it even before it advertises itself. If a new, empty cluster has seen another
-        // cluster's servers, its leader must first decide whether to wait for a migration of their
-        // data. Refuse the agents' calls until the leader has decided. Otherwise they could read an
-        // empty catalog and KV store.
+        // Consul's agents may call this server before it offers itself, if it has taken over the
+        // address of a Consul server. Refuse them until a new cluster's leader has decided whether
+        // to wait for a migration. Otherwise they could read an empty catalog and KV store.
         let is_undecided = other_servers.is_undecided(candidate.mode);
         let answers_calls = policy.answers_consul_agents() && !asks_for_standby && !is_undecided;
-        publish(&pool.answers_consul_agents, answers_calls);
+        send_if_changed(&pool.answers_consul_agents, answers_calls);
         let is_settled = policy.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
-        publish(&pool.is_settled, is_settled);
+        send_if_changed(&pool.is_settled, is_settled);
 
-        // Do not advertise this server to Consul's agents until its own gossip tags contain its
-        // cluster id. `OtherServers::of` compares gossip tags to find the servers of other
-        // clusters. Without our id there, it could overlook another cluster that already serves
-        // those agents.
+        // This server's gossip tags must contain its cluster id before it offers itself. Otherwise
+        // `OtherServers::of` could overlook another cluster that already serves Consul's agents.
         let awaits_cluster_id = candidate.is_current && !is_offered && !has_cluster_tag(pool);
         let yields_to_other_cluster = other_servers.winner.is_some();
         let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
         let should_offer = may_offer && candidate.offers_itself(&census);
-        // This server must not advertise itself to Consul's agents while Consul's own servers are
-        // in charge, or the agents would use two clusters at once. Decide whether our list of
-        // gossip members is reliable enough to rule that out.
-        //
-        // If `mode` is set, a migration has begun, and the decision rests mainly on `mode`. It is
-        // then enough that we have received another member's full list at some point
-        // (`is_list_complete`). Without a mode, the member list is our only evidence, so we must
-        // have fetched it just now.
+        // Once the cluster has a mode, the decision to serve Consul's agents rests mainly on that,
+        // so a member list that was complete at some point is enough. Without a mode, the list is
+        // the only evidence of Consul's servers, and must be fresh.
         let trusts_member_list = candidate.mode.is_some() && is_list_complete;
         let knows_all_consul_servers = has_fresh_list || trusts_member_list;
-        // Start or stop advertising this server to Consul's agents. Stopping is always safe.
-        // Starting is not safe if we have overlooked running Consul servers, because the agents
-        // would then split their requests between two clusters. So we may first have to fetch the
-        // member list from another member. If there is no member to ask, do nothing until the next
-        // iteration of the loop.
+
+        // Withdrawing the offer to Consul's agents is safe. Making it may need a fresh member list
+        // first: with an overlooked Consul server, the agents would use two clusters at once. If
+        // there is no member to ask, the offer waits for the next iteration.
         if should_offer != is_offered {
             if knows_all_consul_servers || !should_offer {
                 change_role(pool, gossip, should_offer).await?;
@@ -277,7 +253,7 @@ async fn follow_pool(
         tokio::select! {
             changed = members.changed() => changed.map_err(|_| Stopped)?,
             Ok(()) = knows_pool.changed() => {}
-            Ok(()) = candidates.changed() => {}
+            Ok(()) = candidate_changes.changed() => {}
         }
     }
 }
@@ -289,7 +265,7 @@ async fn exchange_member_lists(gossip: &Gossip, address: SocketAddr) -> bool {
 }
 
 /// Stores `value` in the channel, and wakes the receivers only if it has changed.
-fn publish(sender: &watch::Sender<bool>, value: bool) {
+fn send_if_changed(sender: &watch::Sender<bool>, value: bool) {
     sender.send_if_modified(|current| {
         let has_changed = *current != value;
         *current = value;
@@ -297,12 +273,10 @@ fn publish(sender: &watch::Sender<bool>, value: bool) {
     });
 }
 
-/// Records, in a gossip tag and on disk, that this server has seen servers of a different cluster
-/// in its gossip pool.
-///
-/// This matters while this server's own cluster is new, because the operator may be about to
-/// migrate the other cluster's data into it. The new cluster must not accept writes before that
-/// migration. So when its first leader sees the tag, that leader makes the cluster reject writes.
+/// Records that this server's new cluster has seen servers of a different cluster in its gossip
+/// pool, whose data the operator may be about to migrate. The gossip tag `MET_SERVERS` asks the
+/// first leader to reject writes until then. The marker file `MET_CONSUL` restores that tag after a
+/// restart.
 ///
 /// The leader cannot simply look for the other cluster's servers itself. By the time it is elected,
 /// they may have stopped, and this server may have restarted.
@@ -316,10 +290,8 @@ async fn note_other_servers(
     let yields_to_other_cluster = !others.preferred.is_empty();
     let sees_others = others.lists_consul_server || yields_to_other_cluster;
     let has_met = match mode {
-        // A new, empty cluster that finds another cluster's servers in its gossip pool must reject
-        // writes, because it is probably about to receive that cluster's data in a migration. The
-        // gossip tag `MET_SERVERS` asks the leader to arrange this, which the leader does by
-        // setting `mode`. So once `mode` is set, the tag can be removed.
+        // The leader answers the gossip tag `MET_SERVERS` by setting the cluster's mode, so the tag
+        // can now be removed.
         Some(_) => false,
         None if is_new_cluster && sees_others => true,
         None => return Ok(()),
@@ -327,28 +299,21 @@ async fn note_other_servers(
     if has_own_tag(pool, MET_SERVERS) == has_met {
         return Ok(());
     }
-    // A new Tribune cluster that finds Consul servers in its gossip pool must reject writes until
-    // Consul's data has been migrated. The gossip tag `MET_SERVERS` tells the leader to reject
-    // them, and the marker file `MET_CONSUL` restores that tag after a restart.
-    //
-    // Do not create the file if we have found only servers of another Tribune cluster. An operator
-    // may restart this server to add it to that cluster, and the restored tag would then wrongly
-    // tell that cluster to reject writes.
+    // Create no marker file if the other servers are all Tribune's. An operator may restart this
+    // server to add it to their cluster, and the restored tag would then wrongly tell that cluster
+    // to reject writes.
     let has_met_consul = has_met && others.lists_consul_server;
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
 /// Removes the gossip tags `MET_SERVERS` and `ASKS_FOR_STANDBY` from this server, once the cluster
-/// has an id and the leader has had time to see the tags.
+/// has an id and the leader has had time to see the tags. Call this only after the server has
+/// caught up with the leader.
 ///
-/// Both tags ask the leader to put a new cluster into standby, where it rejects writes until
-/// Consul's data has been migrated to it. While that request is open, the servers normally do not
-/// advertise themselves to Consul's agents. But the leader ignores the request in an established
-/// cluster that already holds user data. If the tags stayed, the servers of such a cluster might
-/// never advertise themselves.
-///
-/// Call this only after the server has caught up with the leader.
+/// Both tags ask the leader for standby, and normally keep the servers from offering themselves to
+/// Consul's agents. The leader of a cluster that already holds user data ignores that request, so
+/// without this removal its servers might never offer themselves.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
     let mut cluster = server.watch_cluster();
     cluster
@@ -408,27 +373,24 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
             _ = joins() => return,
             _ = settled.wait_for(|is_settled| *is_settled) => {}
         }
-        // We have just cancelled the `retry_join` attempts, because all other servers of the
-        // cluster are alive in the gossip pool. Set `has_answer` as if an attempt had succeeded.
-        // Otherwise the agent could exit with an error after `retry_max` intervals, thinking that
-        // it had never reached anyone.
+        // The `retry_join` attempts were cancelled because all other servers are alive, so count
+        // that as an answer. Otherwise the agent could exit with an error after `retry_max`
+        // intervals.
         pool.has_answer.send_replace(true);
     }
 }
 
-/// Chooses the gossip member from which to fetch a fresh member list, before this server advertises
-/// itself with the tag `role=consul`. The candidates are the agents that the tag is meant for:
-/// Consul's client agents, and agents that run older versions of Tribune. Each attempt picks the
-/// next candidate.
+/// Chooses the gossip member from which to fetch a fresh member list. Each attempt picks the next
+/// of the agents that the tag `role=consul` is meant for: Consul's client agents, and agents that
+/// run older versions of Tribune.
 fn member_to_ask(census: &PoolCensus, attempt: usize) -> Option<SocketAddr> {
     let addresses = [&census.consul_clients[..], &census.earlier_agents[..]].concat();
     let position = attempt.checked_rem(addresses.len())?;
     addresses.get(position).copied()
 }
 
-/// Starts advertising this server to Consul's agents if `offers` is true, and stops otherwise.
-/// Those agents send requests to every member whose gossip tag `role` says that it is a server. So
-/// to hide from them, this server sets the tag to the value for a client agent.
+/// Sets this server's gossip tag `role`. If `offers` is true, it gets the value for a server, so
+/// that Consul's agents send requests here. Otherwise it gets the value for a client agent.
 async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<(), Stopped> {
     let role = if offers {
         agents::ROLE_SERVER
@@ -444,21 +406,16 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         return Ok(());
     };
     let has_consul_agents = gossip.watch().borrow().values().any(is_consul);
-    // Publish the changed `role` tag, which says whether Consul's agents may use this server.
-    // - If they may start using it, `announce_tags` sends the tags directly to every member.
-    // - If they must stop using it, `reappear` makes this server pretend to fail, and then rejoin
-    //   with the new tags. Consul's agents keep using a server until it fails.
-    // - If they must stop, but the pool has none of them, `set_tags` just lets the tags spread by
-    //   gossip.
+    // `set_tags` lets the tags spread by gossip, and `announce_tags` sends them directly to every
+    // member.
     match (offers, has_consul_agents) {
         (false, false) => gossip.set_tags(tags).await,
         (true, false) => gossip.announce_tags(tags).await,
         (true, true) => {
             tracing::info!("this server now offers itself to Consul's agents");
             gossip.announce_tags(tags).await?;
-            // We have just announced the gossip tag `role=consul`, so Consul's agents can start to
-            // use this server. They may have had no server for a while. Send the new-leader event,
-            // which makes them sync their services to the catalog without delay.
+            // Consul's agents may have had no server for a while. The new-leader event makes them
+            // sync their services to the catalog without delay.
             let name = pool.name.clone().into_bytes();
             gossip
                 .send_event(NEW_LEADER_EVENT.to_owned(), name)
@@ -467,6 +424,8 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         }
         (false, true) => {
             tracing::info!("this server no longer offers itself to Consul's agents");
+            // Consul's agents keep using a server until it fails. `reappear` makes this server
+            // pretend to fail, and then rejoin with the new tags.
             gossip.reappear(tags).await
         }
     }
@@ -557,9 +516,8 @@ pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
 /// Explains why this agent finds no server, if the only other servers in its pool are Consul's.
 pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<String> {
     let own_tags = &members.get(own_name)?.tags;
-    // A gossip pool can be configured with a label, and Consul's agents cannot join a pool that has
-    // one. A Tribune agent sets the tag `TRIBUNE_ROLE` only in a pool without a label. So if this
-    // agent lacks the tag, its pool cannot contain Consul's servers, and we return `None`.
+    // A Tribune agent sets the tag `TRIBUNE_ROLE` only in a gossip pool without a label. Consul's
+    // servers cannot join any other pool.
     own_tags.get(TRIBUNE_ROLE)?;
     let datacenter = own_tags.get("dc")?;
     if agents::has_server(members, datacenter, own_name) {

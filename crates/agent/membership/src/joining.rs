@@ -84,8 +84,8 @@ pub async fn keep_joining_agent(
     let cloud = CloudJoin::parse(agent).ok();
     let agent = &CloudJoin::shown(agent);
     let mut members = gossip.watch();
-    // A join can succeed without bringing in the members that this agent needs, such as a server.
-    // This is how long to wait for those members to appear in the gossip pool before joining again.
+    // How long to wait after a join for the needed members, such as a server, before joining again.
+    // A join can succeed without bringing them into the gossip pool.
     let mut members_timeout = if cloud.is_some() {
         CLOUD_DELAY_MIN
     } else {
@@ -98,14 +98,11 @@ pub async fn keep_joining_agent(
             Some((log, cloud)) => join_through_cloud(gossip, cloud, log, retry_interval).await,
             None => join_until_answered(gossip, agent, retry_interval).await,
         };
-        // Failed attempts to join were retried above. `joined` is an error only if this agent has
-        // left the gossip pool, and that is the only way out of this loop.
+        // Failed joins were retried above, so an error means that this agent has left the pool.
         let Ok(names) = joined else { return };
-        // Choose how long to wait before joining again, in case this join has not found the members
-        // that we need, such as a server. The wait is normally `retry_interval`.
-        //
+
         // If the join address resolved only to this agent itself, DNS may list other agents soon.
-        // In that case, begin with a short wait, and double it each time, up to `retry_interval`.
+        // So begin with a short wait, and double it each time, up to `retry_interval`.
         let reached_only_itself = names.is_empty();
         members_timeout = if reached_only_itself {
             (members_timeout * 2).min(retry_interval)
@@ -150,8 +147,8 @@ async fn join_until_answered(
             return Ok(joined.reached);
         }
         let Some((_, error)) = joined.failures.first() else {
-            // `joined` lists no reached agent and no failure. That happens only if `agent` is this
-            // agent's own address, which `join` skips. There is nobody to join, so do not retry.
+            // Without a success or a failure, `agent` is this agent's own address, which `join`
+            // skips. There is nobody to join, so do not retry.
             return Ok(joined.reached);
         };
         if !has_warned && Instant::now() >= warn_at {
@@ -191,9 +188,8 @@ async fn join_through_cloud(
                     return Ok(joined.reached);
                 }
                 let Some((agent, reason)) = joined.failures.iter().min() else {
-                    // `joined` lists no reached agent and no failure. That happens only if the
-                    // cloud provider has returned no address but this agent's own, which `join`
-                    // skips. There is nobody to join, so do not retry.
+                    // Without a success or a failure, the provider has returned no address but this
+                    // agent's own, which `join` skips. There is nobody to join, so do not retry.
                     return Ok(joined.reached);
                 };
                 let error = format!("none of the addresses answers, such as {agent}: {reason}");

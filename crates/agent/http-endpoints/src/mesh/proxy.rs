@@ -1,4 +1,7 @@
 //! What proxies get from their agent, and what they report to it. Consul has no such routes.
+//!
+//! A proxy keeps a request to `updates` open, which streams its configuration. It sends its state
+//! and its traffic statistics to `report`, which decodes each report and passes it to `accept`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +34,8 @@ use super::{DECODE_FAILED, body};
 const JSON_LINES_TYPE: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 /// A proxy's registration is shown without the central defaults if no server answers in this time.
 const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The version of the update format for a proxy that names none.
+const FORMAT_DEFAULT: u32 = 1;
 /// The first version of the update format in which a proxy confirms each configuration.
 const FORMAT_WITH_CONFIRMATIONS: u32 = 3;
 
@@ -41,7 +46,7 @@ const FORMAT_WITH_CONFIRMATIONS: u32 = 3;
 /// proxy is reconnecting.
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
-    let format = call.params.get("format").parse().unwrap_or(1);
+    let format = call.params.get("format").parse().unwrap_or(FORMAT_DEFAULT);
     let uses_default_token = call.caller == api.security.access.default_token();
     let request = ProxyRequest {
         caller: call.caller,
@@ -120,15 +125,14 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
                         .await?;
                 }
             }
-            // The names here are easy to mix up. `Report::Calls` holds only counts of calls, and is
-            // sent to the leader as `Signal::ReportTraffic`. `Report::Traffic` holds detailed
-            // statistics, and is sent to the leader as `Signal::ReportCalls`.
+            // `Report::Calls` holds only counts of calls, which the leader takes as
+            // `Signal::ReportTraffic`. Detailed statistics come in `Report::Traffic`.
             Report::Calls(service, sources) => {
                 api.cluster
                     .signal(Signal::ReportTraffic(service, sources), caller)
                     .await?;
             }
-            Report::Traffic(calls) => report_calls(&api, caller, calls).await?,
+            Report::Traffic(statistics) => send_statistics(&api, caller, statistics).await?,
             Report::Applied(version) => {
                 let no_fault = None;
                 api.caches.mesh.roster.confirm(version, no_fault)
@@ -144,7 +148,7 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
 
 /// Sends a proxy's call statistics, such as counts and latencies, to the leader. If a server is too
 /// old to understand this report, falls back to an older format with only the numbers of calls.
-async fn report_calls(
+async fn send_statistics(
     api: &Api,
     caller: Caller,
     mut calls: Box<CallReport>,

@@ -67,6 +67,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         permissions.require(Resource::Service.read(name))?;
     }
 
+    // Start with the calls that the configuration declares.
     let mut all_entries = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
     let entries = &EntryTables::of(&all_entries.rows);
     let datacenter = &api.config.node.datacenter;
@@ -87,6 +88,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         pairs.entry(pair).or_default().is_declared = true;
     }
 
+    // Add the calls that proxies have reported to the leader.
     let Reported { list, span } = read_reported(&api, &call.caller, service).await?;
     for calls in list.pairs {
         let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
@@ -104,8 +106,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
     let via = routed_callers(declared.via, &filter);
-    // Each key of `pairs` names a calling service and a called service. Read the instances and
-    // sidecars of all those services from the catalog.
+
+    // Read the instances and sidecars of all calling and called services from the catalog.
     let paired_services = pairs
         .keys()
         .flat_map(|pair| [&*pair.source, &*pair.destination])
@@ -115,26 +117,13 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .await?;
     let hides_instances = caller_catalog.is_filtered() || neighbours.is_filtered();
     let catalog = neighbours.instances;
-    // Tell the client if ACLs have removed anything from the response. That can happen in three
-    // places: this handler filters the pairs of calling and called services, the leader filters its
-    // traffic statistics, and the catalog read filters instances.
+    // ACLs can remove data from the response in three places: in this handler, in the leader's
+    // traffic statistics, and in the catalog read.
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
 
-    // Proxies and the leader keep statistics for a limited number of (caller, destination) pairs,
-    // and count all further calls under the name `*`. Remove those entries, and tell the client
-    // that their destinations have more callers than the response lists. If the destination is `*`
-    // too, the client must assume this of every service.
-    let uncounted =
-        pairs.remove_if(|pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
-    let incomplete: Vec<_> = uncounted.map(|(pair, _)| pair.destination).collect();
+    let incomplete = remove_overflow(&mut pairs);
 
-    let mut destinations: Vec<_> = pairs.keys().map(|pair| pair.destination.clone()).collect();
-    destinations.dedup();
-    let intentions_query = EntryQuery::Intentions {
-        services: destinations,
-        by_source: false,
-    };
-    let intention_entries = Entries::read(&api, &call, intentions_query).await?;
+    let intention_entries = Entries::read(&api, &call, intentions_query(&pairs)).await?;
     let default_action = Verdict::of(api.mesh().allows_by_default().await?);
     let services = describe_services(
         &pairs,
@@ -144,11 +133,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     );
     let shows_histories = service.is_some() && span.is_some();
     if shows_histories {
-        // If one service is configured to call another but has made no calls, show an empty history
-        // for those calls.
-        for evidence in pairs.values_mut() {
-            evidence.calls.hour.get_or_insert_default();
-        }
+        add_empty_histories(&mut pairs);
     }
     mark_tcp(&mut pairs, entries, &catalog);
     let pairs = with_verdicts(
@@ -165,6 +150,34 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         span,
     })?;
     Ok(mark_filtered(reply, is_filtered))
+}
+
+/// Removes the overflow entries from `pairs`. Proxies and the leader keep statistics for a limited
+/// number of pairs of services, and count all further calls under the name `*`.
+///
+/// Returns the destinations of the removed entries, which have more callers than the response
+/// lists. If a destination is `*` too, the client must assume this of every service.
+fn remove_overflow(pairs: &mut SortedMap<Pair, Evidence>) -> Vec<String> {
+    let overflow =
+        pairs.remove_if(|pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
+    overflow.map(|(pair, _)| pair.destination).collect()
+}
+
+/// Builds the query for the intentions of all called services in `pairs`.
+fn intentions_query(pairs: &SortedMap<Pair, Evidence>) -> EntryQuery {
+    let mut destinations: Vec<_> = pairs.keys().map(|pair| pair.destination.clone()).collect();
+    destinations.dedup();
+    EntryQuery::Intentions {
+        services: destinations,
+        by_source: false,
+    }
+}
+
+/// Adds an empty history where one service is configured to call another, but has made no calls.
+fn add_empty_histories(pairs: &mut SortedMap<Pair, Evidence>) {
+    for evidence in pairs.values_mut() {
+        evidence.calls.hour.get_or_insert_default();
+    }
 }
 
 /// Builds the part of the response that lists redirected calls. These calls are addressed to the
@@ -279,9 +292,8 @@ fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls
     PairCalls {
         destination,
         source,
-        // `is_received` means that the called service's proxy has reported these calls, and not
-        // just the caller's proxy. That is always true here: the counts come from an older version
-        // of Tribune, which counts calls only at the called service's proxy.
+        // Older versions of Tribune count calls only at the called service's proxy, so that proxy
+        // has reported these calls.
         is_received: true,
         was_allowed,
         minute,
@@ -334,9 +346,8 @@ fn describe_services(
         for instance in instances {
             counts.add(health.of(instance));
         }
-        // Not every mesh proxy reports traffic statistics, and each agent announces by gossip which
-        // of its proxies do not. `reporting` says whether all, some or none of this service's
-        // proxies report. It is `None` if their agents have announced nothing.
+        // Each agent announces by gossip which of its proxies report no traffic statistics.
+        // `reporting` is `None` if the agents of this service's proxies have announced nothing.
         let reporting = announcements.reporting(proxies, hides_instances);
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
@@ -381,9 +392,8 @@ fn group_by_service<'a>(
     registered
 }
 
-/// Finds the pairs of a calling and a called service whose calls are failing, and sets `is_tcp` if
-/// the called service is in this datacenter and speaks plain TCP. The flag is needed only to
-/// explain a failure, so all other pairs are skipped.
+/// Sets `is_tcp` for failing calls whose called service is in this datacenter and speaks plain TCP.
+/// The flag is needed only to explain a failure, so other calls are skipped.
 fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
     let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {
@@ -398,6 +408,18 @@ fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalo
     if by_destination.is_empty() {
         return;
     }
+    let sidecars = sidecars_by_service(catalog);
+    for (destination, callers) in by_destination {
+        let proxies = sidecars.get(&destination).into_iter().flatten().copied();
+        let is_tcp = speaks_tcp(entries, destination.as_str(), proxies);
+        for evidence in callers {
+            evidence.is_tcp = is_tcp;
+        }
+    }
+}
+
+/// Groups the sidecars in the catalog by the case-folded name of the service that they serve.
+fn sidecars_by_service(catalog: &[Instance]) -> HashMap<ServiceName, Vec<&ServiceRow>> {
     let mut sidecars = HashMap::<ServiceName, Vec<&ServiceRow>>::new();
     for row in catalog
         .iter()
@@ -409,13 +431,7 @@ fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalo
             .or_default()
             .push(row);
     }
-    for (destination, callers) in by_destination {
-        let proxies = sidecars.get(&destination).into_iter().flatten().copied();
-        let is_tcp = speaks_tcp(entries, destination.as_str(), proxies);
-        for evidence in callers {
-            evidence.is_tcp = is_tcp;
-        }
-    }
+    sidecars
 }
 
 /// Builds one row of the response for each pair of a calling and a called service. Each row

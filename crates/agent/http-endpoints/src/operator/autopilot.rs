@@ -1,4 +1,8 @@
 //! `/v1/operator/autopilot/`: the settings of autopilot, and the health of the servers.
+//!
+//! `configuration` and `configure` read and write the settings. `health` and `state` describe the
+//! same servers in two formats. Both start from each server's Raft status (`MemberStatus`), and add
+//! its version and the health of its disk from the gossip pool.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -229,8 +233,8 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Returns the Consul version that a server announces in its gossip tags. If the gossip pool does
 /// not know the server, this agent's own Consul version serves as a guess.
 fn version(api: &Api, member: &MemberStatus) -> String {
-    let members = api.membership.agents();
-    let found = members
+    let pool = api.membership.agents();
+    let found = pool
         .iter()
         .find(|agent| *agent.name == *member.server.name.as_str());
     // The tag `build` starts with the version, followed by a colon.
@@ -259,11 +263,11 @@ struct Diagnosis {
 
 impl Diagnosis {
     fn new(api: &Api, members: &[MemberStatus]) -> Diagnosis {
-        let id = |member: &Member| member.tags.get("id").unwrap_or_default().to_owned();
+        let id = |agent: &Member| agent.tags.get("id").unwrap_or_default().to_owned();
         let pool = api.membership.agents();
         let disks = pool
             .iter()
-            .map(|member| (id(member), DiskHealth::of(member)))
+            .map(|agent| (id(agent), DiskHealth::of(agent)))
             .collect();
         let last_index = members.iter().map(|member| member.last).max().unwrap_or(0);
         Diagnosis { disks, last_index }

@@ -1,9 +1,10 @@
 //! `/v1/operator/keyring`: lists and changes the gossip encryption keys. In each datacenter, one
-//! server carries the request out in its gossip pools: the LAN pool of the datacenter's agents,
-//! and the WAN pool, which the servers of all datacenters share.
+//! server carries the request out in its gossip pools: the LAN pool of the datacenter's agents, and
+//! the WAN pool, which the servers of all datacenters share.
 //!
 //! Invariant: a key is made primary or removed only after every datacenter has confirmed that it
-//! can apply the change. A datacenter that missed it could no longer talk to the others.
+//! can apply the change. A datacenter that missed it could no longer talk to the others. So `run`
+//! first calls `check_all`, which collects the obstacles to such a change, and then `carry_out`.
 //!
 //! Source: recordings status/basic, status/paths, and recordings of Consul 1.8.7.
 
@@ -72,7 +73,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .filter(|other| !other.is_named(datacenter))
         .cloned()
         .collect();
-    let must_reach_all = matches!(action, KeyAction::Use | KeyAction::Remove) && !others.is_empty();
+    let must_reach_all = can_cut_off(action) && !others.is_empty();
     if must_reach_all {
         check_all(&api, &all_datacenters, &request, &call.caller).await?;
     }
@@ -93,6 +94,12 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
         _ => Reply::done(),
     })
+}
+
+/// Returns true if an agent that misses this change of the gossip keys could no longer talk to the
+/// others. Installing and listing keys are harmless.
+fn can_cut_off(action: KeyAction) -> bool {
+    matches!(action, KeyAction::Use | KeyAction::Remove)
 }
 
 /// Returns the last line of the error message for a failed keyring operation. The line lists the
@@ -173,43 +180,33 @@ async fn obstacles(
     if !cut_off.is_empty() {
         return Ok(cut_off);
     }
-    // For the local datacenter, it is enough to check that it has a leader. There is no need to
-    // list its agents' gossip keys here. The local server that carries out the key change lists
-    // them itself, and changes nothing if any agent could not apply the change.
+    // The local datacenter only needs a leader. The local server that carries out the key change
+    // checks its agents' keys itself, and changes nothing if an agent could not apply the change.
     if datacenter.is_named(&local_api.config.node.datacenter) {
         check_leader(local_api).await?;
         return Ok(Vec::new());
     }
-    // `None` means that the datacenter has disappeared in the meantime. It is then no reason to
-    // refuse the change of the gossip keyring.
+    // A datacenter that has disappeared in the meantime does not block the key change.
     let Some(remote_api) = local_api.in_datacenter(&datacenter.name).await? else {
         return Ok(Vec::new());
     };
     check_leader(&remote_api).await?;
     // List the remote datacenter's gossip keys, to check that its agents can apply the key change.
-    //
-    // `ask_remote` returns `None` if that datacenter rejects the caller's ACL token. That is no
-    // reason to cancel the key change. The datacenter's LAN pool then simply keeps its old keys.
-    // Its servers still receive the change to the WAN pool's keys by gossip, so they can keep
-    // talking to other datacenters.
     let list = KeyringRequest {
         action: KeyAction::List,
         ..request.clone()
     };
     let Some(listed) = ask_remote(&remote_api, &list, caller).await else {
+        // A datacenter that rejects the caller's ACL token does not block the key change. Its LAN
+        // pool keeps the old keys, but its servers still get the WAN pool's keys by gossip.
         return Ok(Vec::new());
     };
     let obstacles = listed.obstacles(request.action, request.key.expose());
     if obstacles.is_empty() || listed.report.is_err() {
         return Ok(obstacles);
     }
-    // Before changing the gossip keys in all datacenters, we have listed the keys in a remote one.
-    // `obstacles` says why the change would fail on some agents there, for example because they
-    // lack the key to switch to. Returning any obstacle cancels the change everywhere.
-    //
-    // But if the caller's token lacks `keyring:write` in the remote datacenter, the change skips
-    // that datacenter, whose agents simply keep their old keys. Their obstacles are then
-    // irrelevant, so return none.
+    // If the caller's token lacks `keyring:write` in the remote datacenter, the key change skips
+    // that datacenter. Its agents keep their old keys, so their obstacles do not matter.
     let permissions = remote_api
         .cluster
         .permissions(caller.clone(), Consistency::Stale)
@@ -240,10 +237,8 @@ async fn cut_off_servers(
     let CallOutcome::Links(tests) = local_api.cluster.call(call, Caller::Anonymous).await? else {
         return Err(ClusterError::UnknownRequest.into());
     };
-    // Gossip considers the servers in `failed` dead. If one of them is in fact running, and only
-    // its WAN gossip port is unreachable, it would miss the change of the gossip keys. To find such
-    // servers, look at the results of the `Link::Key` test, which connects to a server's RPC port
-    // instead.
+    // The `Link::Key` test connects to a server's RPC port. It therefore reaches a running server
+    // even if that server's WAN gossip port is unreachable.
     let reached: Vec<_> = tests
         .iter()
         .filter(|test| test.link == Link::Key && test.state == LinkState::Ok)
@@ -310,12 +305,10 @@ async fn carry_out(
             ));
         }
     };
-    // If the keyring operation has failed in the WAN pool or in the local datacenter, consider
-    // whether to send it to the other datacenters. Do not send them a switch of the primary key or
-    // a removal, which could leave the datacenters unable to talk to each other. Installing and
-    // listing keys are harmless, so those go ahead.
+    // After a failure in the WAN pool or the local datacenter, do not send the other datacenters a
+    // key change that could leave them unable to talk to each other.
     let has_failed = outcomes.iter().any(|outcome| !outcome.errors().is_empty());
-    if has_failed && matches!(request.action, KeyAction::Use | KeyAction::Remove) {
+    if has_failed && can_cut_off(request.action) {
         return Ok(outcomes);
     }
     let remote_requests = others.iter().map(|Datacenter { name, .. }| async move {

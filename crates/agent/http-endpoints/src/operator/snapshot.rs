@@ -1,5 +1,9 @@
 //! `/v1/snapshot` saves and restores snapshots, and `/v1/operator/backup` reports the status of
 //! scheduled backups.
+//!
+//! A restore covers all data, only the ACL data, or the keys under a prefix. All three go through
+//! `restore_rows`, which reads and checks the archive, replaces the data, and reports the result.
+//! `dry_run` reads the archive in the same way, but writes nothing.
 
 use std::io;
 use std::sync::Arc;
@@ -32,6 +36,11 @@ use crate::kv::held;
 
 /// A placeholder for the index at which a snapshot was saved. Reading the archive replaces it.
 const INDEX_UNKNOWN: Index = Index(0);
+
+/// The HTTP status for a snapshot that is refused during a migration from Consul, if retrying
+/// cannot help. Consul returns 500 for every failed restore, but a 500 would make the migration
+/// send the same archive again.
+const REFUSED_IN_MIGRATION: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
 
 /// Sends a snapshot archive of the cluster's data.
 ///
@@ -98,10 +107,9 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut locked_keys = Vec::new();
     if let RestoreScope::Keys(prefix) = scope {
         locked_keys = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
-        // A real restore of these keys would be refused while a change to them is being rolled out
-        // to the nodes, so this dry run must fail then too. The same rule applies to a push (a bulk
-        // write of keys). Test the rule by asking the servers whether they would allow a push under
-        // the prefix.
+        // A restore of these keys is refused while a change to them is being rolled out to the
+        // nodes, so the dry run must fail then too. A push (a bulk write of keys) follows the same
+        // rule, so ask the servers whether they would allow one.
         let push = query::kv_trial(DryRunRequest::Push { prefix, cas: None });
         let trial = api.cluster.read(push, Read::of(&call.caller)).await;
         if let Ok(Err(Refusal::Conflict(message))) = trial.as_deref() {
@@ -180,30 +188,20 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         ..options::write_of_keys(&call, &api.config)?
     };
     let is_keys_only = matches!(scope, RestoreScope::Keys(_));
-    // The keys under this prefix are replaced. The empty prefix covers all keys.
-    let replaced_prefix = match &scope {
-        RestoreScope::Keys(prefix) => Some(prefix.clone()),
-        RestoreScope::All(_) => Some(Key::from("")),
-        RestoreScope::Acl(_) => None,
-    };
+    let replaced_prefix = replaced_prefix(&scope);
     let logged_prefix = match &scope {
         RestoreScope::Keys(prefix) => Some(prefix.to_string()),
         _ => None,
     };
-    // With the query parameter `above=INDEX`, the client asks that all writes after a full restore
-    // get a higher index than `INDEX`. A migration from Consul uses this, so that the indexes that
-    // applications see do not go backwards.
-    let above = call.params.find("above").map_or(Ok(0), str::parse);
-    let above = above.map_err(|_| HttpError::bad("the parameter above must be an index"))?;
-    // The `migrate` command adds the query parameter `standby` when it restores Consul's data. The
-    // restore is then refused unless the cluster is in standby, the mode in which it accepts no
-    // writes other than restores.
+    let above = parse_above(&call)?;
+    // The `migrate` command sets the parameter `standby`. The restore is then refused unless the
+    // cluster is in standby, the mode in which it accepts no writes other than restores.
     let is_migration = call.params.is_on("standby");
 
     let read = read_archive(&api, call.body, scope).await?;
     let (mut checked, _permit) = read.map_err(|error| archive_error(error, is_migration))?;
     checked
-        .continue_above(Index(above))
+        .continue_above(above)
         .map_err(|error| HttpError::bad(error.to_string()))?;
     checked.needs_standby = is_migration;
     let mut warning = origin_warning(&api, &checked.report).await;
@@ -238,14 +236,16 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         // Report the keys that were left alone because they are locked.
         report.held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
     }
+
+    // Tell the agents of the restored datacenter to register their services again.
     let needs_resync = !is_keys_only;
     if needs_resync && api.membership.is_remote {
         let announce = ServerCall::SendEvent {
             name: resync::EVENT.into(),
             payload: Vec::new(),
         };
-        // Tell the agents of the restored datacenter to register their services again. A failure
-        // can be ignored, because they also do so at their next full sync.
+        // A failure can be ignored, because the agents also register their services again at their
+        // next full sync.
         let _ = api.cluster.call(announce, call.caller.clone()).await;
     } else if needs_resync {
         resync::announce(&api.membership.lan, api.local.clone()).await;
@@ -268,6 +268,23 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     Ok(with_optional_warning(reply, warning))
 }
 
+/// Returns the prefix of the keys that a restore replaces, or `None` if it replaces no keys.
+fn replaced_prefix(scope: &RestoreScope) -> Option<Key> {
+    match scope {
+        RestoreScope::Keys(prefix) => Some(prefix.clone()),
+        RestoreScope::All(_) => Some(Key::from("")),
+        RestoreScope::Acl(_) => None,
+    }
+}
+
+/// Parses the parameter `above`: all writes after a full restore get a higher index than this. A
+/// migration from Consul sets it, so that the indexes that applications see do not go backwards.
+fn parse_above(call: &Call) -> Result<Index, HttpError> {
+    let above = call.params.find("above").map_or(Ok(0), str::parse);
+    let above = above.map_err(|_| HttpError::bad("the parameter above must be an index"))?;
+    Ok(Index(above))
+}
+
 /// Logs a warning for each kind of row in the snapshot that was not restored.
 fn log_left_out(report: &RestoreReport) {
     for (what, left_out) in &report.left_out {
@@ -278,11 +295,6 @@ fn log_left_out(report: &RestoreReport) {
         );
     }
 }
-
-/// The HTTP status for a snapshot that is refused during a migration from Consul, if retrying
-/// cannot help. Consul returns 500 for every failed restore, but a 500 would make the migration
-/// send the same archive again.
-const REFUSED_IN_MIGRATION: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
 
 fn archive_error(error: io::Error, is_migration: bool) -> HttpError {
     if is_migration && error.kind() == io::ErrorKind::InvalidData {

@@ -98,7 +98,7 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Ok(meta.put(Reply::json(&queries, layout)));
     };
     // The rest handles `/explain`, which does not use the limit, but still rejects an invalid one.
-    limit(&call)?;
+    parse_limit(&call)?;
     options.read.wait = None;
     let (mut queries, meta) =
         definitions(&api, PreparedRead::Resolve(name.to_owned()), &options).await?;
@@ -114,6 +114,7 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(meta.put(Reply::json(&explanation, layout)))
 }
 
+/// Runs the prepared query `name`, and responds with the instances that it finds.
 async fn execute(
     api: &Api,
     call: &Call,
@@ -135,7 +136,7 @@ async fn execute(
             .to_owned(),
         uses_wan_addresses: node.uses_wan_addresses,
         client: Some(client_ip(call)),
-        limit: limit(call)?,
+        limit: parse_limit(call)?,
         connect,
     };
     options::own_datacenter(&call.params, &api.config).map_err(HttpError::with_meta)?;
@@ -191,7 +192,7 @@ fn client_ip(call: &Call) -> IpAddr {
 }
 
 /// Parses the `limit` parameter. A negative number means no limit.
-fn limit(call: &Call) -> Result<usize, HttpError> {
+fn parse_limit(call: &Call) -> Result<usize, HttpError> {
     match call.params.get("limit") {
         "" => Ok(NO_LIMIT),
         text => text

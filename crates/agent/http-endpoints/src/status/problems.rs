@@ -22,13 +22,11 @@ use tribune_state::acl::Denial;
 use tribune_state::paged_lists::{List, ListQuery, Listed, StatusSelection};
 use tribune_state::{Caller, query};
 
-/// How long to wait for a server to send its list of the datacenter's problems. This leaves a
-/// client agent enough time to give up on a server that hangs, and to ask another. That server may
-/// in turn need a moment to reach the leader.
+/// How long to wait for a server's diagnosis. This leaves a client agent enough time to give up on
+/// a server that hangs, and to ask another, which may in turn need a moment to reach the leader.
 const SERVER_WAIT_MAX: Duration = Duration::from_secs(4);
-/// How long a client agent waits for the list of the datacenter's problems if it has no connection
-/// to a server yet. If it cannot connect and get the list in this time, it reports that no server
-/// answers.
+/// How long a client agent waits for a diagnosis if it has no connection to a server yet. After
+/// that, it reports that no server answers.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -36,19 +34,13 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let audience = audience(&api);
     let request = ask_server(&api, audience, &call.caller);
-    // A server lists the problems of its own datacenter in-process. In all other cases the request
-    // goes over the network, and needs a timeout.
+    // A server diagnoses its own datacenter in-process. Other requests go over the network, and
+    // need a timeout.
     let is_diagnosed_here = api.config.role.server && !audience.is_remote;
     let outcome = if is_diagnosed_here {
         request.await
     } else {
-        let is_cut_off = !audience.is_remote && api.cluster.current_server().is_none();
-        let wait = if is_cut_off {
-            CONNECTION_WAIT_MAX
-        } else {
-            SERVER_WAIT_MAX
-        };
-        timeout(wait, request)
+        timeout(diagnosis_wait_max(&api, audience), request)
             .await
             .unwrap_or(Err(ClusterError::NoLeader))
     };
@@ -60,8 +52,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             let value = value.map_err(|error| HttpError::internal(error.to_string()))?;
             return Ok(Reply::json(&value, layout));
         }
-        // The server runs an older version of Tribune, which cannot list the cluster's problems.
-        // Build a simpler list here, from the failing nodes and services.
+        // The server is too old to make a diagnosis. Build a simpler one here, from the failing
+        // nodes and services.
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let rows = if audience.blocks_catalog {
                 FailingRows::default()
@@ -75,6 +67,15 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Err(error) => without_answer(&api, audience, error).await?,
     };
     Ok(Reply::json(&diagnosis, layout))
+}
+
+fn diagnosis_wait_max(api: &Api, audience: Audience) -> Duration {
+    let is_cut_off = !audience.is_remote && api.cluster.current_server().is_none();
+    if is_cut_off {
+        CONNECTION_WAIT_MAX
+    } else {
+        SERVER_WAIT_MAX
+    }
 }
 
 /// Asks a server to diagnose the cluster's problems.
@@ -98,8 +99,8 @@ async fn ask_server(
     }
 }
 
-/// Rewrites a server's list of problems to say that the cluster could not be checked because it has
-/// no leader yet. Otherwise the list would blame missing ACL permissions, although no token can
+/// Rewrites a server's diagnosis to say that the cluster could not be checked because it has
+/// no leader yet. Otherwise it would blame missing ACL permissions, although no token can
 /// exist before the first election.
 ///
 /// JSON that this agent cannot decode is returned unchanged.
@@ -121,9 +122,8 @@ async fn without_answer(
     audience: Audience,
     error: ClusterError,
 ) -> Result<Diagnosis, ClusterError> {
-    // Two errors mean that no server has answered our request for a diagnosis: `NoLeader`, and
-    // `LeadershipLost`, which is also returned if the connection breaks after the request was sent.
-    // Any other error goes back to the caller.
+    // `LeadershipLost` also means that no server has answered: it is returned if the connection
+    // breaks after the request was sent.
     if !matches!(error, ClusterError::NoLeader | ClusterError::LeadershipLost) {
         return Err(error);
     }
@@ -147,7 +147,7 @@ fn last_heard_ms(api: &Api) -> Option<u64> {
 }
 
 /// Reads the failing services and nodes with ordinary list queries. This is the fallback if the
-/// server is too old to compile the list of problems itself.
+/// server is too old to make a diagnosis.
 async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, ClusterError> {
     let mut rows = FailingRows::default();
     for list in [List::Services, List::Nodes] {
@@ -165,10 +165,8 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
                 _ => {}
             },
             Ok(Err(denial @ ClusterError::Denied(_))) => return Err(denial),
-            // On a timeout, or any error except an ACL denial, stop and return the services and
-            // nodes found so far. A partial result is acceptable here. This code runs only if the
-            // servers are too old to make a full diagnosis, and the response already warns that it
-            // is incomplete.
+            // Return the services and nodes found so far. A partial result is acceptable, because
+            // the response already warns that the diagnosis is incomplete.
             Ok(Err(_)) | Err(_) => break,
         }
     }

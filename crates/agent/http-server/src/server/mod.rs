@@ -61,6 +61,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The lowest limit on the size of request headers that hyper can work with.
 const HEADER_BYTES_FLOOR: usize = 8192;
 
+/// The response to a request whose headers are still incomplete after [`HEAD_TIME_MAX`].
+const HEAD_TOO_SLOW: &str = "HTTP/1.1 408 Request Timeout\r\n\
+    Content-Type: text/plain\r\nConnection: close\r\n\r\n\
+    the request headers must arrive within 10 seconds of the first byte\n";
+
 /// The limits of an HTTP server that an operator can set. Clones share one limit on the total
 /// number of connections.
 #[derive(Clone, Debug)]
@@ -240,12 +245,7 @@ impl<S: Service> Server<S> {
         let handler =
             service_fn(move |request| exchange::answer(&service, &handler_transfer, request));
 
-        let mut builder = http1::Builder::new();
-        builder
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_TIME_MAX);
-        builder.max_header_size(header_bytes_max);
-        builder.max_buf_size(header_bytes_max.saturating_add(HEADER_BYTES_FLOOR));
+        let builder = http1_builder(header_bytes_max);
         let mut connection = builder.serve_connection(io, handler);
 
         // Polling a `CancellationToken` locks a mutex inside it. Give each connection its own child
@@ -264,10 +264,8 @@ impl<S: Service> Server<S> {
             }
         };
 
-        // hyper has stopped serving the connection. It reports a timeout not only for slow request
-        // headers, but also for a keep-alive connection that is merely idle. So after a timeout,
-        // the code below may keep the connection open. In every other case, the connection is
-        // finished.
+        // hyper also reports a timeout for a keep-alive connection that is merely idle, so the
+        // connection may stay open after a timeout. Any other result ends it.
         let Err(error) = ended else {
             return None;
         };
@@ -277,25 +275,28 @@ impl<S: Service> Server<S> {
         }
         let parts = connection.into_parts();
         let (stream, lines) = parts.io.into_inner().into_parts();
-        // hyper's header timeout runs from the end of the previous response, so it can expire just
-        // after the next request has begun. In that case, hand back the connection and the bytes
-        // read so far, to be served with a new timeout.
         let is_idle = parts.read_buf.is_empty();
         let had_earlier_request = transfer.requests() > 0;
-        // hyper has timed out waiting for the headers of a request. Return the connection to the
-        // caller in two cases:
-        // - No bytes of the request have arrived. The connection is just idle, and the caller
-        //   applies a longer timeout to idle connections.
-        // - hyper has served an earlier request since it was handed the connection. The idle time
-        //   after that request has used up part of the timeout, so the client gets a fresh one.
-        //
-        // Otherwise, the client has had the full time to send its headers, and is refused.
+        // Keep an idle connection open, because the caller applies a longer timeout to it. After an
+        // earlier request, idle time has used up part of hyper's header timeout, so the client gets
+        // a fresh one. Otherwise the client has had the full time to send its headers.
         if is_idle || had_earlier_request {
             return Some((stream, lines, parts.read_buf));
         }
         refuse(stream, HEAD_TOO_SLOW).await;
         None
     }
+}
+
+/// Configures hyper with the limits on the size of request headers and on their time to arrive.
+fn http1_builder(header_bytes_max: usize) -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIME_MAX);
+    builder.max_header_size(header_bytes_max);
+    builder.max_buf_size(header_bytes_max.saturating_add(HEADER_BYTES_FLOOR));
+    builder
 }
 
 /// Sends a final response, then closes the connection. No other response may be under way.
@@ -312,8 +313,3 @@ async fn refuse(mut stream: impl Stream, response: &str) {
         async { while stream.read(&mut unread).await.is_ok_and(|bytes| bytes > 0) {} };
     let _ = tokio::time::timeout(REFUSAL_TIME_MAX, discard_input).await;
 }
-
-/// The response to a request whose headers are still incomplete after [`HEAD_TIME_MAX`].
-const HEAD_TOO_SLOW: &str = "HTTP/1.1 408 Request Timeout\r\n\
-    Content-Type: text/plain\r\nConnection: close\r\n\r\n\
-    the request headers must arrive within 10 seconds of the first byte\n";

@@ -64,10 +64,9 @@ pub struct Options {
 /// those of its pods, or those under which it is exposed outside the Kubernetes cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
-    /// The user has not chosen which addresses to register, so the addresses of the pods are used.
-    /// Someone who comes from Consul's Kubernetes sync may expect a service's external addresses
-    /// instead, such as that of its load balancer. So a warning is logged for each service where
-    /// that makes a difference.
+    /// The user has not chosen which addresses to register, so those of the pods are used. A
+    /// warning is logged for each service for which Consul's Kubernetes sync would register other
+    /// addresses, such as that of a load balancer.
     Unset,
     Pods,
     /// As in Consul's sync, a service that has external IPs, a load balancer or node ports is
@@ -128,6 +127,7 @@ struct Namespace<'a> {
 }
 
 impl<'a> Namespace<'a> {
+    /// Creates one `Namespace` for each name in the options, or a single one for all namespaces.
     fn all(options: &'a Options, changed: &'a Notify) -> Vec<Namespace<'a>> {
         if options.namespaces.is_empty() {
             let every_namespace = "";

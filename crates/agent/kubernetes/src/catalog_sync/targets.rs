@@ -12,9 +12,11 @@ use crate::objects::{
     Endpoint, EndpointSlice, IpFamily, Node, NodeAddressType, Port, Service, ServiceType,
 };
 
+/// The port that is registered for a Kubernetes service without ports.
+const NO_PORT: i64 = 0;
 const ZONE_KEY: &str = "external-k8s-topology-zone";
 
-/// The address and the ports at which one service instance is reached.
+/// A target: the address and the ports at which one service instance is reached.
 pub(super) struct InstanceAddress<'a> {
     pub address: &'a str,
     /// The port to register, or `None` if the service's chosen port does not exist at this address.
@@ -177,11 +179,7 @@ impl<'a> TargetSource<'a> {
 
     /// Returns the port number to register in the catalog. The annotation `service-port` selects
     /// one of the Kubernetes service's ports, and the default is the first. `translate` maps that
-    /// port to the number to register, such as its node port. A service without ports gets port 0.
-    ///
-    /// If the annotation is a number that matches none of the service's ports, that number is
-    /// registered unchanged. In the mode that imitates Consul's own sync (`Addresses::Consul`), a
-    /// numeric annotation is always registered unchanged, even if it matches a port.
+    /// port to the number to register, such as its node port.
     fn port_to_register(&self, translate: impl Fn(&Port) -> Option<i64>) -> Option<i64> {
         let service_port = self
             .service
@@ -191,10 +189,10 @@ impl<'a> TargetSource<'a> {
             .find(|port| self.is_chosen(port));
         match (service_port, self.chosen_port) {
             (Some(service_port), _) => translate(service_port),
-            // The `service-port` annotation matches none of the Kubernetes service's ports. If it
-            // is a number, register that number as the port. If it is a name, return `None`.
+            // The annotation `service-port` selects none of the service's ports. A number is then
+            // registered unchanged, and a name yields `None`.
             (None, Some(_)) => self.chosen_number(),
-            (None, None) => Some(0),
+            (None, None) => Some(NO_PORT),
         }
     }
 
@@ -207,6 +205,7 @@ impl<'a> TargetSource<'a> {
         if chosen == port.name {
             return true;
         }
+        // Consul's sync registers a numeric annotation unchanged, even if it matches a port.
         let translates_numbers = !matches!(self.addresses, Addresses::Consul(_));
         translates_numbers && chosen == port.number.to_string()
     }

@@ -1,6 +1,10 @@
 //! Decides which instances the catalog should have for the Kubernetes services and their
 //! EndpointSlices. Each address of a synced service becomes one instance.
 //!
+//! The sync fills a `DesiredCatalog` by calling `add` for each readable namespace, and
+//! `keep_namespace` for the others. `owns` and `keeps` then say which registered instances it may
+//! remove.
+//!
 //! Invariant: a mistake in an annotation never removes a ready endpoint from the catalog.
 
 use std::collections::{BTreeSet, HashMap};
@@ -144,16 +148,14 @@ impl<'a> DesiredCatalog<'a> {
             addresses,
         };
         let Some(targets) = source.targets(nodes, remarks) else {
-            // This service's addresses depend on the list of Kubernetes nodes, which has not been
-            // read yet. Mark the service as waiting and skip it for now. This also postpones the
-            // report of any invalid annotation on it.
+            // The service's addresses depend on the Kubernetes nodes, which have not been read yet.
+            // Skipping the service also postpones the report of an invalid annotation on it.
             self.waiting_for_nodes.insert(name.clone());
             return;
         };
 
-        // `template` holds the fields that all instances of this service share, or is an `Err` if
-        // one of the service's annotations is invalid. With an `Err`, the loop below registers
-        // nothing, and only keeps the service's existing instances from being deregistered.
+        // If an annotation is invalid, `template` is an `Err`. The loop then registers nothing, and
+        // only keeps the service's existing instances from being deregistered.
         let template = sync_annotation.and_then(|_| self.template(name, &annotations, remarks));
         let mut lacks_port = false;
         for target in &targets {

@@ -130,9 +130,8 @@ impl Anchors {
     /// Returns a copy of the node that an alias refers to. Fails if the alias is inside its own
     /// anchor, or if the copy would exceed the limits on depth or size.
     fn resolve(&mut self, id: usize, open_levels: usize) -> Result<Value, ConfigError> {
-        // `self.nodes` holds the YAML values that have an anchor (`&name`), and a value is added
-        // only after it has been fully parsed. So this lookup fails for a recursive alias, one that
-        // appears inside the value that it refers to.
+        // A YAML node is stored under its anchor only once it is fully parsed. So this lookup fails
+        // for a recursive alias, which appears inside the node that it refers to.
         let node = self.nodes.get(&id).ok_or(ConfigError::TooComplex)?;
         if open_levels + depth(node) > DEPTH_MAX {
             return Err(ConfigError::TooComplex);
@@ -161,9 +160,7 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
     for parsed in Parser::new(text, Options::default()) {
         let (event, _) = parsed.map_err(syntax_error)?;
         let is_map = matches!(event, Event::MappingStart { .. });
-        // Handle the YAML parser's next event. If it completes a value (a scalar, an alias, a list
-        // or a map), the `match` yields that value. All other events skip the rest of the loop
-        // body.
+        // An event that completes a YAML node yields that node. Other events continue the loop.
         let (node, anchor_id) = match event {
             Event::Scalar {
                 value,
@@ -171,9 +168,7 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
                 anchor_id,
                 ..
             } if style.is_plain() => {
-                let is_in_extension = open.iter().any(Collection::awaits_extension);
-                let is_key = open.last().is_some_and(Collection::awaits_key);
-                let is_typed = is_in_extension && !is_key;
+                let is_typed = awaits_extension_value(&open);
                 (plain_scalar(&value, is_typed), anchor_id)
             }
             Event::Scalar {
@@ -207,6 +202,14 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
         }
     }
     Ok(Value::Null)
+}
+
+/// Returns true if the next YAML node is inside a kubeconfig's `extension` field, and is not a key.
+/// `open` holds the lists and maps around that node, the innermost one last.
+fn awaits_extension_value(open: &[Collection]) -> bool {
+    let is_in_extension = open.iter().any(Collection::awaits_extension);
+    let is_key = open.last().is_some_and(Collection::awaits_key);
+    is_in_extension && !is_key
 }
 
 /// Converts an unquoted YAML scalar to JSON. Booleans and numbers stay strings unless `is_typed` is

@@ -53,6 +53,8 @@ const EVENT_TIME_FIRST: u64 = 2;
 /// The minimum pause between two gossip push/pulls in `LanPool::refresh`. That method contacts the
 /// servers for which the pool has outdated tags, so that they announce their current ones.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
+/// The capacity of the channel that broadcasts the names of agents that have answered a join.
+const FOUND_WAITING_MAX: usize = 64;
 
 /// The gossip pool of the datacenter.
 #[derive(Debug, SendSync)]
@@ -71,8 +73,7 @@ pub struct LanPool {
     /// True once a join has been answered, whether it came from `retry_join` or from an operator's
     /// `join` command.
     pub(crate) has_answer: watch::Sender<bool>,
-    /// An in-process channel. Whenever this agent successfully joins another one, the other agent's
-    /// name is sent on it.
+    /// Broadcasts within this process the name of each agent that this agent has joined.
     found: broadcast::Sender<NodeName>,
     /// True while this server may answer the RPCs of Consul's agents. It is false while those
     /// agents should use Consul's own servers instead, for example before a migration has copied
@@ -88,9 +89,6 @@ pub struct LanPool {
     pub refused: refused_agents::RefusedAgents,
     pub served: ServedAgents,
 }
-
-/// The capacity of the channel that broadcasts the names of agents that have answered a join.
-const FOUND_WAITING_MAX: usize = 64;
 
 impl LanPool {
     /// Opens the gossip port, and starts a pool with this agent as its only member.
@@ -196,14 +194,14 @@ impl LanPool {
         };
         let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
         let loss_message = format!("no other server of datacenter {datacenter:?} answers");
+
         // The entries of `retry_join` that have not turned out to be this agent itself.
         let others: SortedSet<&str> = join_targets.iter().map(String::as_str).collect();
         let others = &Mutex::new(others);
         let join = |agent| {
             let answered = move |names: Vec<NodeName>| {
                 let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
-                // `names` lists the other agents that answered at this `retry_join` address. It is
-                // empty if the address leads to this agent itself.
+                // No names mean that this `retry_join` address leads to this agent itself.
                 let is_this_agent = names.is_empty();
                 if is_this_agent {
                     let was_listed = others.remove(agent);
@@ -226,11 +224,12 @@ impl LanPool {
         let joins = consul_agents::join_until_settled(self, || {
             join_all(join_targets.iter().map(|agent| join(agent)))
         });
+
         // Completes after `retry_max` intervals, but only if no agent has answered by then.
         let give_up = async {
             sleep(interval.saturating_mul(retry_max)).await;
-            let never_ends = retry_max == 0 || join_targets.is_empty();
-            if never_ends || *self.has_answer.borrow() || self.members.borrow().len() > 1 {
+            let retries_forever = retry_max == 0;
+            if retries_forever || join_targets.is_empty() || self.has_joined() {
                 pending::<()>().await;
             }
         };
@@ -241,12 +240,16 @@ impl LanPool {
             pending::<()>().await;
         };
         tokio::select! {
-            // This branch is here only to keep the attempts to join the pool running. It never
-            // completes, so the `select!` ends only when `give_up` does.
+            // This branch keeps the attempts to join the pool running, and never completes.
             _ = async { tokio::join!(joins, rejoins) } => {}
             () = give_up => {}
         }
         format!("no address in retry_join answered within retry_max = {retry_max} intervals").into()
+    }
+
+    /// True if a join has been answered, or the gossip pool has a member besides this agent.
+    fn has_joined(&self) -> bool {
+        *self.has_answer.borrow() || self.members.borrow().len() > 1
     }
 
     /// Returns a receiver of the address of another living agent that has this agent's name, if
@@ -280,9 +283,8 @@ impl LanPool {
         self.gossip.is_some()
     }
 
-    /// Returns a channel that receives a node name each time this agent joins the gossip pool
-    /// through another agent. The name is that of the other agent. Both `retry_join` and an
-    /// operator's `join` command cause such joins.
+    /// Subscribes to the names of the agents through which this agent joins the gossip pool,
+    /// whether by `retry_join` or by an operator's `join` command.
     pub fn found(&self) -> broadcast::Receiver<NodeName> {
         self.found.subscribe()
     }
@@ -419,17 +421,16 @@ impl LanPool {
     pub async fn refresh(self: Arc<Self>, mut servers: watch::Receiver<Option<SocketAddr>>) {
         let Some(gossip) = &self.gossip else { return };
         while servers.changed().await.is_ok() {
-            // `servers` holds `None` only until its first change. We have just waited for a change,
-            // so `server` is always `Some` here.
+            // `servers` holds `None` only until its first change, so this is a server's address.
             let server = *servers.borrow_and_update();
             let members = self.members();
             if let Some(member) = members
                 .iter()
                 .find(|member| server_address(member) == server)
             {
-                // Joining `member`, the server with outdated gossip tags, performs a push/pull with
-                // it. An error can be ignored. If the tags stay outdated, this agent notices that
-                // the next time it connects to the server, and tries again.
+                // Joining the server performs a push/pull with it. An error can be ignored: if its
+                // tags stay outdated, this agent notices that at its next connection to the server,
+                // and tries again.
                 let _ = join_one(gossip, member.address).await;
             }
             sleep(REFRESH_PAUSE).await;
