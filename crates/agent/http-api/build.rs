@@ -14,9 +14,8 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const MAIN: &str = "src/app.js";
 /// The module that imports the third-party libraries. It is served separately, not bundled.
 const LIBRARIES: &str = "src/lib.js";
-/// The folder of the web UI's Chinese translations. Most of the UI's JavaScript modules are
-/// combined into a few large scripts, but the agent serves these files individually. A browser
-/// fetches them only when it needs them.
+/// The folder of the web UI's Chinese translations. Its files are served individually, so that a
+/// browser fetches them only when it needs them.
 const TRANSLATIONS: &str = "zh/";
 /// A chain of imports that is longer than this is taken to be a cycle.
 const IMPORT_DEPTH_MAX: usize = 50;
@@ -115,19 +114,15 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     let prelude = "import * as libraries from './lib.js';\nconst modules = [libraries];\n";
     let mut main = Bundle::new(ui, prelude.to_owned(), vec![ui.join(LIBRARIES)]);
     main.add_entry(&ui.join(MAIN))?;
-    // The web UI consists of a main script, and of page scripts that the browser loads when the
-    // user opens a page. The main script exports an array of shared modules, which the page scripts
-    // import.
-    //
-    // Put a hash of the main script into the name under which that array is exported. After an
-    // upgrade, a browser tab that still runs the old main script then fails to load a new page
-    // script, instead of mixing code from two versions.
+    // The main script exports an array of shared modules, under a name that contains its hash.
+    // After an upgrade, a browser tab that still runs the old main script then fails to load a new
+    // page script, instead of mixing code from two versions.
     let mut hasher = DefaultHasher::new();
     main.code.hash(&mut hasher);
     let export_name = format!("modules_{:x}", hasher.finish());
     let code = format!("{}export {{ modules as {export_name} }};\n", main.code);
-    // List the source files whose code is contained in the main script. Skip the first entry,
-    // `src/lib.js`: the main script only imports that file, so it must still be served separately.
+    // Skip the first module, `src/lib.js`: the main script only imports that file, so it must still
+    // be served separately.
     let sources = main.modules[1..].to_vec();
     let mut scripts = vec![Script {
         path: MAIN.to_owned(),
@@ -140,16 +135,11 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
         .iter()
         .filter(|path| !path.starts_with(TRANSLATIONS))
     {
-        let to_src = "../".repeat(path.matches('/').count());
-        let prelude = format!(
-            "import {{ {export_name} }} from './{to_src}app.js';\n\
-             const modules = [...{export_name}];\n"
-        );
+        let prelude = page_prelude(path, &export_name);
         let mut page = Bundle::new(ui, prelude, main.modules.clone());
         page.add_entry(&ui.join("src").join(path))?;
-        // `page.modules` lists the modules of the main script first, and then the ones that this
-        // page adds. Keep only the added ones as `sources`. The last of them is the page's entry
-        // module, so `page.exports` and `modules.at(-1)` below refer to it.
+        // Keep only the modules that this page adds to those of the main script. The last of them
+        // is the page's entry module, to which `page.last_exports` and `modules.at(-1)` refer.
         let sources = page.modules.split_off(main.modules.len());
         let shares_module = scripts
             .iter()
@@ -161,7 +151,7 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
         }
         let code = format!(
             "{}export const {{ {} }} = modules.at(-1);\n",
-            page.code, page.exports
+            page.code, page.last_exports
         );
         scripts.push(Script {
             path: format!("src/{path}"),
@@ -172,18 +162,27 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     Ok(scripts)
 }
 
+/// Returns the first lines of the page script at `path`. They import the array of shared modules,
+/// which the main script exports as `export_name`.
+fn page_prelude(path: &str, export_name: &str) -> String {
+    let to_src = "../".repeat(path.matches('/').count());
+    format!(
+        "import {{ {export_name} }} from './{to_src}app.js';\n\
+         const modules = [...{export_name}];\n"
+    )
+}
+
 /// Joins JavaScript modules into one script. Each module becomes a block that follows the modules
 /// it imports, and pushes its exports onto the script's `modules` array.
 struct Bundle {
     src: PathBuf,
     code: String,
-    /// The JavaScript that this bundle generates keeps the exports of all modules in an array
-    /// called `modules`. This lists the source file of each element of that array, in the same
+    /// The source file of each element of the generated script's `modules` array, in the same
     /// order.
     modules: Vec<PathBuf>,
     /// The comma-separated exports of the JavaScript module that was most recently appended to
     /// `code`.
-    exports: String,
+    last_exports: String,
     /// The files that `import()` loads, relative to `src`.
     on_demand: BTreeSet<String>,
 }
@@ -195,7 +194,7 @@ impl Bundle {
             src,
             code,
             modules,
-            exports: String::new(),
+            last_exports: String::new(),
             on_demand: BTreeSet::new(),
         }
     }
@@ -249,11 +248,11 @@ impl Bundle {
             }
         }
 
-        self.exports = exports.join(", ");
+        self.last_exports = exports.join(", ");
         writeln!(
             self.code,
             "{{\n{block}modules.push({{ {} }});\n}}",
-            self.exports
+            self.last_exports
         )?;
         self.modules.push(file.to_owned());
         Ok(self.modules.len() - 1)

@@ -1,5 +1,8 @@
 //! The sockets of the DNS responder. It does not interpret packets.
 //!
+//! `open` spawns one `serve` task for each address. That task runs `serve_udp`, which answers
+//! packets in batches, and `serve_tcp`, which spawns `serve_connection` for each client.
+//!
 //! A bad packet or connection does not disturb others. Packets that are received in one batch are
 //! answered from the same data. A client agent may lack the data for an answer. It then asks the
 //! cluster in a separate task, so that other packets do not wait.
@@ -122,7 +125,7 @@ pub fn serve(
 
 async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u64) {
     let mut shuffler = Shuffler::new(seed);
-    let mut unanswered = JoinSet::new();
+    let mut waiting_tasks = JoinSet::new();
     let mut buffers = vec![[0_u8; REQUEST_BYTES_MAX]; BATCH_MAX];
     let mut record_cache = RecordSets::default();
     let mut answers = Vec::new();
@@ -159,7 +162,7 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
                         response,
                         shuffler: Shuffler::new(shuffler.next()),
                     };
-                    unanswered.spawn(boxed(async move {
+                    waiting_tasks.spawn(boxed(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
                             socket.send(&[(bytes, path)]).await;
                         }
@@ -170,8 +173,9 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
         socket.send(&answers).await;
         answers.clear();
         // Free the tasks that have finished.
-        while unanswered.try_join_next().is_some() {}
-        if batch_in_turn == 0 {
+        while waiting_tasks.try_join_next().is_some() {}
+        let is_time_to_yield = batch_in_turn == 0;
+        if is_time_to_yield {
             tokio::task::yield_now().await;
         }
     }
@@ -219,10 +223,11 @@ async fn serve_connection(
     let (mut requests, sink) = stream.into_split();
     let (answers, answers_to_write) = mpsc::channel(PIPELINED_MAX);
     let reading = async {
-        let mut unanswered = JoinSet::new();
+        let mut waiting_tasks = JoinSet::new();
         let mut buffer = Vec::new();
         loop {
             let read = read_request(&mut requests, &mut buffer);
+            // Stop reading both on a timeout and on a failed read.
             let Ok(Ok(())) = timeout(CONNECTION_IDLE_MAX, read).await else {
                 break;
             };
@@ -238,9 +243,8 @@ async fn serve_connection(
                 &mut shuffler,
                 record_cache,
             );
-            // `source` refers to the catalog data and the configuration as they were for this
-            // request. Drop it before the waits below, so that it does not keep old versions of
-            // them in memory.
+            // Drop `source` before the waits below, so that it does not keep old versions of the
+            // catalog data and the configuration in memory.
             drop(source);
             match response {
                 Response::Silence => break,
@@ -249,8 +253,8 @@ async fn serve_connection(
                 }
                 // The answer needs the cluster or a recursor, so a separate task waits for it.
                 response => {
-                    if unanswered.len() >= PIPELINED_MAX {
-                        unanswered.join_next().await;
+                    if waiting_tasks.len() >= PIPELINED_MAX {
+                        waiting_tasks.join_next().await;
                     }
                     let responder = responder.clone();
                     let answers = answers.clone();
@@ -261,7 +265,7 @@ async fn serve_connection(
                         response,
                         shuffler: Shuffler::new(shuffler.next()),
                     };
-                    unanswered.spawn(boxed(async move {
+                    waiting_tasks.spawn(boxed(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
                             let _ = answers.send(bytes).await;
                         }
@@ -269,7 +273,8 @@ async fn serve_connection(
                 }
             }
         }
-        while unanswered.join_next().await.is_some() {}
+        while waiting_tasks.join_next().await.is_some() {}
+        // Closing the channel lets `write_answers` return after the last answer.
         drop(answers);
         // Do not finish here: the connection must stay open until the last answers are written.
         std::future::pending::<()>().await;

@@ -1,4 +1,5 @@
-//! Encodes DNS names, records and answers. It does not interpret them.
+//! Encodes DNS names, records and answers. It does not interpret them. `encode` decides how much of
+//! a `Reply` fits, `build` selects the records of one attempt, and `Writer` writes their bytes.
 //!
 //! A compression pointer replaces the end of a name with the offset at which the message already
 //! has it. EDNS is the extension of DNS whose options travel in an extra record of type OPT.
@@ -29,6 +30,8 @@ pub const TYPE_ANY: u16 = 255;
 pub const CLASS_IN: u16 = 1;
 pub const CLASS_ANY: u16 = 255;
 
+/// The longest answer over UDP for a client that does not use EDNS.
+pub const UDP_BYTES: usize = 512;
 pub const HEADER_BYTES: usize = 12;
 /// The size of the type and the class that follow the name in a question.
 const TYPE_AND_CLASS_BYTES: usize = 4;
@@ -51,6 +54,11 @@ pub const FLAG_RECURSION_DESIRED: u16 = 0x0100;
 pub const FLAG_RECURSION_AVAILABLE: u16 = 0x0080;
 /// The last four bits of the flags are the response code.
 pub const CODE_MASK: u16 = 0x000f;
+/// Every SRV record has the same priority, so that weights decide.
+const SRV_PRIORITY: u16 = 1;
+/// The offsets of the two prefix lengths in the value of the EDNS option for the client's subnet.
+const SOURCE_PREFIX_OFFSET: usize = 2;
+const SCOPE_PREFIX_OFFSET: usize = 3;
 
 /// The response code of an answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -266,12 +274,7 @@ pub struct Limits {
 
 /// Encodes an answer with as many records as the limits allow, each with its additional records.
 pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
-    // A chain of CNAME records is useless without an address at its end, so the whole chain and one
-    // more record are kept even if that exceeds `answers_max`.
-    let is_alias = |(record, _): &&(Record, _)| matches!(record.data, Data::Cname(_));
-    let aliases = reply.answers.iter().take_while(is_alias).count();
-    let count_min = if aliases > 0 { aliases + 1 } else { 0 };
-    let count_max = reply.answers.len().min(limits.answers_max.max(count_min));
+    let count_max = answers_allowed(reply, limits);
     let mut whole = build(request, reply, count_max, limits);
     let reply_without_texts;
     let mut reply = reply;
@@ -288,6 +291,12 @@ pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
     }
 
     // Not even one answer fits together with its additional records, so try one without them.
+    build_bare(request, reply, count_max.min(1), limits)
+}
+
+/// Encodes a message with `count` answers, and without authority or additional records. If even
+/// that is too long, the answers are left out too.
+fn build_bare(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<u8> {
     let bare_answers = reply
         .answers
         .iter()
@@ -298,12 +307,22 @@ pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
         is_for_subnet: reply.is_for_subnet,
         ..Reply::empty(reply.code)
     };
-    let one = build(request, &bare, count_max.min(1), limits);
-    if one.len() <= limits.bytes_max {
-        one
+    let message = build(request, &bare, count, limits);
+    if message.len() <= limits.bytes_max {
+        message
     } else {
         build(request, &bare, 0, limits)
     }
+}
+
+/// Returns how many of the reply's answers may be sent, whatever their size.
+fn answers_allowed(reply: &Reply, limits: Limits) -> usize {
+    // A chain of CNAME records is useless without an address at its end, so the whole chain and one
+    // more record are kept even if that exceeds `answers_max`.
+    let is_alias = |(record, _): &&(Record, _)| matches!(record.data, Data::Cname(_));
+    let aliases = reply.answers.iter().take_while(is_alias).count();
+    let count_min = if aliases > 0 { aliases + 1 } else { 0 };
+    reply.answers.len().min(limits.answers_max.max(count_min))
 }
 
 /// Encodes a message with as many answers as fit, given that `too_many` answers do not. Returns
@@ -341,9 +360,7 @@ fn build(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<
     let of_answers = kept.iter().flat_map(|(_, extras)| extras);
     let mut candidates = of_answers.chain(&reply.additional).peekable();
     let mut seen: BTreeSet<&Record> = BTreeSet::new();
-    // An additional record is left out if the message already contains it, and `seen` tracks the
-    // records in the message. Inserting the answer records into `seen` is wasted work if there are
-    // no additional records, so skip it in that case.
+    // `seen` serves only to filter the additional records, so do not fill it if there are none.
     if candidates.peek().is_some() {
         seen.extend(kept.iter().map(|(record, _)| record));
     }
@@ -368,9 +385,6 @@ fn edns_of(request: &Request, code: Code) -> Option<&Edns> {
         .as_ref()
         .filter(|edns| is_extended || usize::from(edns.payload_bytes) > UDP_BYTES)
 }
-
-/// The longest answer over UDP for a client that does not use EDNS.
-pub const UDP_BYTES: usize = 512;
 
 /// The argument of `Writer::name` that lets the name end in a compression pointer.
 const MAY_POINT: bool = true;
@@ -405,7 +419,8 @@ impl<'a> Writer<'a> {
         HEADER_BYTES + question_bytes + edns_of(request, Code::NoError).map_or(0, edns_bytes)
     }
 
-    /// Writes the header, with the number of records in each section, and the question.
+    /// Writes the header, with the number of records in each section, and the question. `is_cut` is
+    /// true if some of the reply's answers are left out.
     pub fn head(
         &mut self,
         request: &'a Request,
@@ -501,9 +516,9 @@ impl<'a> Writer<'a> {
         let length_at = self.out.len();
         self.out.put_u16(0);
         self.data(&record.data);
-        let length = self.out.len() - length_at - 2;
+        let length = self.out.len() - length_at - size_of::<u16>();
         let length = u16::try_from(length).unwrap_or(u16::MAX);
-        if let Some(place) = self.out.get_mut(length_at..length_at + 2) {
+        if let Some(place) = self.out.get_mut(length_at..length_at + size_of::<u16>()) {
             place.copy_from_slice(&length.to_be_bytes());
         }
     }
@@ -518,7 +533,7 @@ impl<'a> Writer<'a> {
                 port,
                 target,
             } => {
-                for number in [PRIORITY, *weight, *port] {
+                for number in [SRV_PRIORITY, *weight, *port] {
                     self.out.put_u16(number);
                 }
                 // RFC 2782 forbids compressing the target of an SRV record.
@@ -564,16 +579,12 @@ impl<'a> Writer<'a> {
         self.out.put_u16(length);
         let start = self.out.len();
         self.out.extend_from_slice(subnet);
-        // The third byte of the option is the source prefix length, and the fourth is the scope's.
-        if let Some(scope) = self.out.get_mut(start + 3) {
+        if let Some(scope) = self.out.get_mut(start + SCOPE_PREFIX_OFFSET) {
             *scope = if is_for_subnet {
-                subnet.get(2).copied().unwrap_or(0)
+                subnet.get(SOURCE_PREFIX_OFFSET).copied().unwrap_or(0)
             } else {
                 0
             };
         }
     }
 }
-
-/// Every SRV record has the same priority, so that weights decide.
-const PRIORITY: u16 = 1;

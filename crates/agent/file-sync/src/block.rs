@@ -25,7 +25,7 @@ use crate::owner::Owner;
 use crate::settings::SyncSettings;
 use crate::{commands, render_process, template};
 
-/// How often the files on disk are compared with their wanted content, even if no key or service
+/// How often the files on disk are compared with their desired content, even if no key or service
 /// has changed. Somebody may have edited the files or the template.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -41,8 +41,8 @@ pub struct Block {
 /// The files that should exist according to the newest data.
 struct DesiredFiles {
     version: KeysVersion,
-    /// The names of the KV keys, and the cluster that they were read from. Both are saved in a
-    /// hidden file that records what was synced.
+    /// The names of the KV keys, and the cluster that they were read from. Both are saved in the
+    /// ledger.
     keys: HeldKeys,
     files: Files,
 }
@@ -55,15 +55,14 @@ struct Staged {
     changes: Option<Changes>,
     /// The path of a temporary copy of the new files. The user's check command validates this copy
     /// before the real files are replaced.
-    copy: PathBuf,
+    check_copy: PathBuf,
 }
 
 impl Block {
     pub fn new(settings: SyncSettings, fetch: Fetch) -> Block {
         let (folder, file_name) = split_destination(&settings);
-        // If a staging directory is left over, an earlier process stopped in the middle of an
-        // update. It may have replaced files without telling the application to reload them, so the
-        // reload must still be run.
+        // A leftover staging directory means that an earlier process stopped in the middle of an
+        // update. It may have replaced files without running the reload command.
         let owes_reload = has_staging(folder, &hidden_file_suffix(file_name));
         let name = settings.destination().to_string_lossy().into_owned();
         let updater = Updater::new(name, settings.prefix_text().to_owned(), owes_reload);
@@ -86,11 +85,8 @@ impl Block {
     pub fn error_without_values(&self) -> String {
         match &self.last_error {
             UpdateError { cause, output, .. } if output.is_empty() => cause.clone(),
-            // The details of an error may contain KV values, so they are normally not logged, and
-            // `tribune kv applied` shows them instead. But this `sync` block has no KV prefix, so
-            // its template reads no KV values and the details are safe to log. The log is also the
-            // only place to find them, because `tribune kv applied` does not show them for such a
-            // block.
+            // This `sync` block has no KV prefix, so the details cannot contain KV values. They are
+            // logged, because `tribune kv applied` does not show them for such a block.
             error if self.settings.prefix.is_none() => error.to_string(),
             UpdateError { cause, .. } => format!("{cause}; `tribune kv applied` shows the details"),
         }
@@ -106,22 +102,21 @@ impl Block {
     async fn wait_and_apply(&mut self) -> bool {
         if let Some(next_at) = self.next_at {
             sleep_until(next_at).await;
-            let pause = self.updater.retry_after().unwrap_or(COMPARE_INTERVAL);
-            let _ = timeout(pause, self.inputs.changed()).await;
+            let wait_max = self.updater.retry_after().unwrap_or(COMPARE_INTERVAL);
+            let _ = timeout(wait_max, self.inputs.changed()).await;
         } else if self.updater.owes_reload() {
             self.recover().await;
         }
         let before = self.status().clone();
         match self.desired_files().await {
-            Ok(wanted) => self.apply(Arc::new(wanted)).await,
+            Ok(desired) => self.apply(Arc::new(desired)).await,
             Err((version, error)) => self.fail(version, error),
         }
         self.next_at = Some(Instant::now() + self.settings.interval.to_std());
         let SyncStatus { hash, error, .. } = self.status();
-        if *error != before.error {
-            return true;
-        }
-        error.is_empty() && *hash != before.hash
+        let has_error_changed = *error != before.error;
+        let have_files_changed = error.is_empty() && *hash != before.hash;
+        has_error_changed || have_files_changed
     }
 
     /// Rolls back a file update that a crash has interrupted, without waiting for a server. Then
@@ -180,19 +175,7 @@ impl Block {
                 });
             };
 
-            let prefix = self.settings.prefix.clone();
-            let services = self.inputs.services.clone();
-            let values = keys
-                .values
-                .into_iter()
-                .map(|(name, value)| (name, String::from_utf8(value.into()).ok()))
-                .collect_map();
-            let job = template::Job {
-                path: template_path.clone(),
-                prefix,
-                keys: values,
-                services,
-            };
+            let job = self.template_job(template_path, keys.values);
             let failed = |output| {
                 let error = UpdateError {
                     output,
@@ -200,32 +183,24 @@ impl Block {
                 };
                 (Some(keys.version.clone()), error)
             };
-            // Render the template. `output` is itself a `Result`, but do not return its error yet.
-            // The template may have failed only because it uses a service whose instances have not
-            // been fetched. The code below first starts to watch any such services, and renders
-            // again.
+            // Do not return the error in `output` yet. The template may have failed only because it
+            // uses a service whose instances have not been fetched.
             let (output, used_services) = render_process::render(&job).await.map_err(failed)?;
 
-            let followed = self.inputs.followed_services();
-            if !used_services.is_subset(&followed) {
-                // The template asked for services that are not watched yet, and got an empty list
-                // of instances for each. Start to watch them, and render again.
-                //
-                // Keep watching the services that this rendering did not use. The empty lists may
-                // have made the template skip a loop or branch that uses them.
-                let union = &used_services | &followed;
+            let watched = self.inputs.followed_services();
+            if !used_services.is_subset(&watched) {
+                // The template got an empty list for each service that is not watched yet, so watch
+                // those and render again. Keep watching the unused services, because the empty
+                // lists may have made the template skip a loop or branch that uses them.
+                let union = &used_services | &watched;
                 self.inputs.follow_services(&union);
                 continue;
             }
             self.inputs.follow_services(&used_services);
             if let Some(error) = self.inputs.error(&used_services) {
-                // The template uses a service whose instances could not be read.
-                //
-                // If `is_refusal` is set, for example because ACLs forbid the read, a retry is
-                // unlikely to help. In that case, return `keys.version`, which identifies the
-                // current state of the KV keys, so that the sync status marks that state as failed.
-                // Any other error is treated as temporary. It is returned with `None`, so that the
-                // status shows the error but marks nothing as failed.
+                // If the agent has refused to return a service, for example because of ACLs, a
+                // retry is unlikely to help. Only then is this version of the KV keys marked as
+                // failed.
                 let failed_version = error.is_refusal.then_some(keys.version);
                 return Err((failed_version, error.text.clone().into()));
             }
@@ -238,27 +213,45 @@ impl Block {
         }
     }
 
+    /// Collects the KV values and the service instances that the template at `path` can read.
+    fn template_job(&self, path: &Path, values: Files) -> template::Job {
+        let prefix = self.settings.prefix.clone();
+        let services = self.inputs.services.clone();
+        let keys = values
+            .into_iter()
+            .map(|(name, value)| (name, String::from_utf8(value.into()).ok()))
+            .collect_map();
+        template::Job {
+            path: path.to_owned(),
+            prefix,
+            keys,
+            services,
+        }
+    }
+
     /// Carries out the steps that bring the files on disk up to date, until one fails or none is
     /// left.
-    async fn apply(&mut self, wanted: Arc<DesiredFiles>) {
+    async fn apply(&mut self, desired: Arc<DesiredFiles>) {
         let first_step = self
             .updater
-            .begin(wanted.version.clone(), hash(&wanted.files));
+            .begin(desired.version.clone(), hash(&desired.files));
         let mut next_step = Some(first_step);
         let mut staged: Option<Arc<Staged>> = None;
         while let Some(step) = next_step {
             let settings = self.settings.clone();
-            let wanted = wanted.clone();
+            let desired = desired.clone();
             let owes_reload = self.updater.owes_reload();
             // `Step::Stage` (the last arm) prepares the new files, and yields `Ok(false)` if the
             // files on disk are already up to date. The other steps yield `Ok(true)` on success.
             let result = match (step, staged.clone()) {
-                (Step::Check, Some(staged)) => commands::check(&settings, &staged.copy)
+                (Step::Check, Some(staged)) => commands::check(&settings, &staged.check_copy)
                     .await
                     .map(|()| true),
-                (Step::Rename, Some(staged)) => blocking(move || staged.apply()).await,
+                (Step::Rename, Some(staged)) => blocking(move || staged.rename_into_place())
+                    .await
+                    .map(|()| true),
                 (Step::Reload, _) => commands::reload(&settings).await.map(|()| true),
-                _ => match blocking(move || Staged::new(&settings, &wanted, owes_reload)).await {
+                _ => match blocking(move || Staged::new(&settings, &desired, owes_reload)).await {
                     Ok(new) => {
                         let has_changes = new.changes.is_some();
                         staged = Some(Arc::new(new));
@@ -270,10 +263,9 @@ impl Block {
             let outcome = result.as_ref().copied().map_err(ToString::to_string);
             next_step = self.updater.next(step, outcome);
             match result {
-                // Writing the KV keys to files has failed, so `self.updater.next` has recorded in
-                // the sync status that the keys' current values cannot be applied. But this error
-                // is temporary, and is not caused by those values. Overwrite the status, so that it
-                // shows the error without marking the values as failed.
+                // `self.updater.next` has marked this version of the KV keys as failed, but the
+                // keys did not cause this temporary error. Overwrite the status, so that it shows
+                // only the error.
                 Err(error) if error.is_transient => self.fail(None, error),
                 Err(error) => self.last_error = error,
                 Ok(_) => self.last_error = UpdateError::default(),
@@ -289,81 +281,79 @@ impl Block {
 impl Staged {
     fn new(
         settings: &SyncSettings,
-        wanted: &DesiredFiles,
+        desired: &DesiredFiles,
         owes_reload: bool,
     ) -> Result<Staged, UpdateError> {
         let mut staged = Staged {
             folder: open(settings)?,
             changes: None,
-            copy: PathBuf::new(),
+            check_copy: PathBuf::new(),
         };
-        if let Err(error) = staged.prepare(settings, wanted) {
+        if let Err(error) = staged.prepare(settings, desired) {
             staged.clean_up(owes_reload);
             return Err(error);
         }
         Ok(staged)
     }
 
-    /// Compares the `wanted` files with those on disk. If they differ, locks the directory and
+    /// Compares the `desired` files with those on disk. If they differ, locks the directory and
     /// stores the differences in `self.changes`. If a check command is configured, also writes a
     /// temporary copy of the new files for it to validate.
     fn prepare(
         &mut self,
         settings: &SyncSettings,
-        wanted: &DesiredFiles,
+        desired: &DesiredFiles,
     ) -> Result<(), UpdateError> {
         let folder = &mut self.folder;
-        let (path, name) = split_destination(settings);
+        let (path, file_name) = split_destination(settings);
         let ledger = Ledger::read(folder, settings.prefix_text())?;
         let keys_to_record = ledger
             .keys
-            .replaced_by(wanted.keys.clone())
+            .replaced_by(desired.keys.clone())
             .map_err(|lost| lost_key_error(&lost, path, folder))?;
 
         // Delete a file only if an earlier sync wrote it for a KV key. A template always writes the
         // same single file, so it has nothing to delete.
-        let is_template = name.is_some();
+        let is_template = file_name.is_some();
         let synced_before = if is_template {
             &BTreeSet::new()
         } else {
             &ledger.keys.names
         };
-        let mut changes = folder.compare(&wanted.files, synced_before)?;
+        let mut changes = folder.compare(&desired.files, synced_before)?;
         let changes_synced_files = !changes.is_empty();
         ledger.update(folder, keys_to_record, &mut changes);
         if changes.is_empty() {
             return Ok(());
         }
 
-        // The wanted files were compared with those on disk above, possibly without the directory's
-        // lock. Another process may have changed the files since then. So if the lock has only now
-        // been acquired, start `prepare` again. That nested call already holds the lock, so it
-        // recurses no further.
+        // The comparison above may have run without the directory's lock, so another process may
+        // have changed the files since. Repeat it once, now that the lock is held.
         let is_newly_locked = folder.lock()?;
         if is_newly_locked {
-            return self.prepare(settings, wanted);
+            return self.prepare(settings, desired);
         }
         if !changes_synced_files {
-            // Only the ledger (the hidden file that lists the synced keys) changes. Write it
-            // directly, without running the user's check and reload commands.
+            // Only the ledger changes, so write it without running the user's check and reload
+            // commands.
             return Ok(folder.apply(&changes)?);
         }
         if !settings.check.is_empty() {
-            self.copy = folder.stage_copy(&wanted.files)?;
-            if let Some(name) = name {
-                self.copy.push(name);
+            self.check_copy = folder.stage_copy(&desired.files)?;
+            if let Some(name) = file_name {
+                self.check_copy.push(name);
             }
         }
         self.changes = Some(changes);
         Ok(())
     }
 
-    fn apply(&self) -> Result<bool, UpdateError> {
+    fn rename_into_place(&self) -> Result<(), UpdateError> {
         self.folder.drop_copy();
         if let Some(changes) = &self.changes {
             self.folder.apply(changes)?;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Cleans up the hidden staging directory in which an update of the files was prepared.
@@ -400,7 +390,7 @@ fn lost_key_error(lost: &LostKey, path: &Path, folder: &Folder) -> UpdateError {
 }
 
 fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
-    let (path, name) = split_destination(settings);
+    let (path, file_name) = split_destination(settings);
     let mode = settings.mode_bits()?;
     let owner = Owner::find(&settings.owner)?;
     let permissions = Permissions {
@@ -408,7 +398,11 @@ fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
         owner,
         default_mode: Some(0o644),
     };
-    Ok(Folder::open(path, &hidden_file_suffix(name), permissions)?)
+    Ok(Folder::open(
+        path,
+        &hidden_file_suffix(file_name),
+        permissions,
+    )?)
 }
 
 /// Returns the directory that a `sync` configuration block writes to. If the block renders a

@@ -31,17 +31,16 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The characters that are percent-encoded in a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 
-/// Watches KV prefixes and services with blocking queries, and holds the newest data of each. A
+/// Follows KV prefixes and services with blocking queries, and holds the newest data of each. A
 /// prefix or service has no entry until it has been read.
 pub struct Inputs {
     fetch: Fetch,
     streams: SelectAll<BoxStream<'static, (Source, Result<Data, ReadError>)>>,
-    /// Each watched KV prefix or service has a stream of changes in `streams`. This map holds the
-    /// handles that cancel those streams.
+    /// The handle that cancels the stream of each followed KV prefix or service.
     followed: HashMap<Source, AbortHandle>,
     /// The error of each source whose last read has failed.
     errors: SortedMap<Source, ReadError>,
-    /// The keys under each watched KV prefix.
+    /// The keys under each followed KV prefix.
     pub keys: BTreeMap<String, Keys>,
     /// The response of the health API for each followed service.
     pub(crate) services: HashMap<String, Value>,
@@ -64,9 +63,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Returns the names of these KV keys, and the cluster and index at which they were read. The
-    /// node saves this record of the keys that it holds in files. If a key vanishes later, the
-    /// record helps to tell a deliberate deletion from data loss in the cluster.
+    /// Returns the record that the node saves of the KV keys that it holds in files: their names,
+    /// and the cluster and index at which they were read.
     pub fn held(&self) -> HeldKeys {
         let names = self.values.keys().cloned().collect();
         let origin = self.origin.clone();
@@ -88,13 +86,10 @@ pub struct ReadError {
 }
 
 impl ReadError {
-    /// Returns the value of [`tribune_api::push::SyncStatus::failed`] for this error in reading KV
-    /// keys or services. That field says which version of the KV keys the node has failed to write
-    /// to its files.
+    /// Returns the version of the KV keys to report in [`tribune_api::push::SyncStatus::failed`].
     ///
-    /// A temporary error yields `None`, because a retry may still succeed. If the agent has refused
-    /// the read, for example because of ACLs, the node would fail with every version. That is
-    /// reported as a special version with index 0.
+    /// A temporary error yields `None`, because a retry may still succeed. A refused read would
+    /// fail with every version, which is reported as the special version with index 0.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -194,7 +189,7 @@ impl Inputs {
         self.streams.push(changes.boxed());
     }
 
-    /// Returns true once the first read of every watched KV prefix and service has finished, with
+    /// Returns true once the first read of every followed KV prefix and service has finished, with
     /// data or with an error.
     pub fn is_complete(&self) -> bool {
         self.followed.keys().all(|source| {
@@ -206,7 +201,7 @@ impl Inputs {
         })
     }
 
-    /// Returns an error if the last read of any watched KV prefix, or of a service in `services`,
+    /// Returns an error if the last read of any followed KV prefix, or of a service in `services`,
     /// has failed. If there are several errors, a read that the agent refused takes priority over a
     /// temporary failure.
     pub fn error(&self, services: &BTreeSet<String>) -> Option<&ReadError> {
@@ -265,16 +260,16 @@ impl Inputs {
     }
 }
 
+/// The URL parameters, such as `&index=42`, that make the next read block until the data changes.
+/// They contain the data's index, so comparing them also shows whether the data has changed.
+type WaitParams = String;
+
 /// Reads one KV prefix or service again and again, with blocking queries.
 struct Reader {
     fetch: Fetch,
     source: Source,
-    /// The outcome of the last read, or `None` before the first read.
-    ///
-    /// After a success, this does not hold the data. It holds the URL parameters, such as
-    /// `&index=42`, that make the next read block until the data changes. They contain the data's
-    /// index, so comparing them also shows whether the data has changed.
-    last: Option<Result<String, ReadError>>,
+    /// The outcome of the last read, without its data, or `None` before the first read.
+    last: Option<Result<WaitParams, ReadError>>,
 }
 
 impl Reader {
@@ -297,7 +292,7 @@ impl Reader {
 
     /// Reads the KV prefix or the service once. Returns the URL parameters that make the next read
     /// a blocking query, and the data.
-    async fn read(&self) -> Result<(String, Data), ReadError> {
+    async fn read(&self) -> Result<(WaitParams, Data), ReadError> {
         let source = &self.source;
         let (path, name) = match source {
             Source::Keys(prefix) => ("/v1/agent/kv/", prefix),
@@ -331,7 +326,7 @@ impl Reader {
     }
 
     /// Returns the URL parameters for the next blocking query, and the instances in `answer`.
-    fn decode_instances(&self, answer: &Fetched) -> Result<(String, Data), ReadError> {
+    fn decode_instances(&self, answer: &Fetched) -> Result<(WaitParams, Data), ReadError> {
         let instances: Vec<Value> =
             serde_json::from_slice(&answer.body).map_err(|error| self.source.refusal(&error))?;
         // If ACLs hide every instance, fail instead of rendering a file without instances.
@@ -344,7 +339,7 @@ impl Reader {
     }
 
     /// Returns the URL parameters for the next blocking query, and the keys in `answer`.
-    fn decode_keys(&self, prefix: &str, answer: &Fetched) -> Result<(String, Data), ReadError> {
+    fn decode_keys(&self, prefix: &str, answer: &Fetched) -> Result<(WaitParams, Data), ReadError> {
         let NodeKeysWithOrigin {
             keys: node_keys,
             origin,
@@ -355,13 +350,11 @@ impl Reader {
             keys: pairs,
         } = node_keys;
 
-        // Find out whether any of the keys that we have just read came from a restored backup. If
-        // so, the backup covered our KV prefix. A synced key that is missing after the restore is
-        // then normally assumed to have been deleted on purpose, and not lost.
+        // A key from a restored backup shows that the backup covered this KV prefix. A key that is
+        // missing after the restore then normally counts as deleted on purpose, and not as lost.
         //
-        // A key came from a backup if it was created before `start_index`, the index of the
-        // cluster's last restore. The range below is empty if the cluster was never restored
-        // (`start_index` is 1), or if the agent is too old to report that index.
+        // `start_index` is the index of the cluster's last restore. The range is empty if there was
+        // none (`start_index` is 1), or if the agent is too old to report that index.
         let restore_index = origin.as_ref().map_or(0, |origin| origin.start_index);
         let indexes_before_restore = 1..restore_index;
         let has_restored_key = pairs
@@ -372,20 +365,10 @@ impl Reader {
             .filter(|pair| !pair.key.ends_with('/'))
             .filter_map(|pair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair.value.0)));
 
-        // Pass the id of the cluster that supplied these keys, so that the next blocking query also
-        // ends if the agent is moved to a different cluster. If the id is not known yet, block for
-        // only a second, in order to learn it soon.
-        let origin_params = match origin.as_ref().map(|origin| origin.cluster.as_str()) {
-            None => String::new(),
-            Some("") => "&wait=1s".to_owned(),
-            Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, ESCAPED)),
-        };
-        // Build the parameters for the next blocking query. `index` makes it return when the keys
-        // change in the KV store.
-        //
-        // A staged rollout gives new values to one group of nodes after another, before it writes
-        // them to the KV store. That does not change `index`, so the `steps` parameter makes the
-        // query also return when this node's turn comes.
+        let origin_params = origin_params(origin.as_ref());
+        // `index` ends the next blocking query when the keys change in the KV store. A staged
+        // rollout gives nodes new values before it writes them there, so `steps` also ends the
+        // query when this node's turn comes.
         let wait_params = format!(
             "&index={}&steps={steps_index}{origin_params}",
             version.index
@@ -397,5 +380,16 @@ impl Reader {
             has_restored_key,
         };
         Ok((wait_params, Data::Keys(keys)))
+    }
+}
+
+/// Returns the URL parameters that make a blocking query end if the agent is moved to a different
+/// cluster than the one that supplied the keys.
+fn origin_params(origin: Option<&KeysOrigin>) -> String {
+    match origin.map(|origin| origin.cluster.as_str()) {
+        None => String::new(),
+        // The cluster's id is not known yet. Block for only a second, in order to learn it soon.
+        Some("") => "&wait=1s".to_owned(),
+        Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, ESCAPED)),
     }
 }

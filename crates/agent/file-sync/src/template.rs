@@ -44,11 +44,8 @@ pub(crate) struct Job {
     pub services: HashMap<String, Json>,
 }
 
-/// A template's output, and the names of the services that the template asked for.
-///
-/// A service whose instances have not been fetched yet appears to the template as an empty list. If
-/// the template asked for such a service, the caller must discard the output, fetch the service,
-/// and render again.
+/// A template's output, and the names of the services that the template asked for. The output must
+/// be discarded if one of those services was missing from the `Job`.
 pub(crate) type Rendered = (Result<Bytes, String>, BTreeSet<String>);
 
 /// The names that a template has passed to `service()` so far.
@@ -156,6 +153,7 @@ fn environment(job: Job, used_services: UsedServices) -> Result<Environment<'sta
                 "a template can use at most {SERVICES_MAX} services"
             )));
         }
+        // A service that has not been fetched yet appears as an empty list.
         let found = services
             .get(&name)
             .cloned()

@@ -1,6 +1,10 @@
 //! Makes an undefined name an error wherever a template uses it. Even in minijinja's strict mode,
 //! all tests and many filters accept one, so a misspelled name would render a wrong file.
 //!
+//! `refuse` replaces the built-in filters and tests with wrappers. Each wrapper runs
+//! `checked_arguments`, with the `Check` that suits its filter or test, and then calls the
+//! original.
+//!
 //! Two uses stay allowed: testing whether a name is defined or has a type, and selecting or sorting
 //! items by an attribute that some of them lack, such as a key of `meta`.
 
@@ -11,37 +15,36 @@ use minijinja::{
     Environment, Error, ErrorKind, State, UndefinedBehavior, Value, escape_formatter, filters,
 };
 
-/// How deeply `require_items` searches nested lists and maps for undefined values. Deeper nesting
-/// is an error, because the value probably contains itself. Data from `fromjson` stays far below
-/// this, with at most 128 levels.
+/// How deeply nested lists and maps are searched for undefined values. Deeper nesting is an error,
+/// because the value probably contains itself. Data from `fromjson` stays far below this, with at
+/// most 128 levels.
 const NESTING_MAX: usize = 1000;
 
-/// How deeply the arguments of a Jinja filter or test (such as `sort` or `is even`) are searched
-/// for undefined values.
+/// Where to look for undefined values in the arguments of a Jinja filter or test, such as `sort` or
+/// `is even`.
 #[derive(Clone, Copy)]
-enum Depth {
+enum Check {
     /// Check only the arguments themselves, and not the items inside a list or map. That is enough
     /// for a filter such as `first`, which merely passes an item on. If that item is undefined, the
     /// template still fails when it uses the result.
     Arguments,
-    /// Check the arguments, and also the items inside any list or map among them. An undefined
-    /// value there, such as a misspelled variable, is an error. This is for filters that compare
-    /// the items or turn them into text, such as `tojson`.
+    /// Check the arguments, and also the items inside any list or map among them. This is for
+    /// filters that compare the items or turn them into text, such as `tojson`.
     Items,
     /// Check every item of the list that the template passes to the filter. If the template also
     /// names an attribute, as in `join(",", "port")`, every item must have that attribute. This is
     /// for the filter `join`, which puts all of those values into its output.
-    EachItem(AttributePosition),
+    AttributeOfEach(AttributePosition),
     /// Rendering fails if the list has items, but none with the attribute that the template names,
     /// because that name is probably a typo. Passing `default=` turns this check off. This is for
     /// filters such as `sort(attribute="port")`, where some items may lack the attribute.
-    AnyItem(AttributePosition),
+    AttributeOfAny(AttributePosition),
     /// Allows a template to name an attribute that no item of the list has. That is normal for
     /// filters such as `selectattr("zone")`.
     ///
     /// If the items are service instances, an unknown attribute is still an error. Their fields are
     /// fixed, so the name must be a typo.
-    Optional(AttributePosition),
+    OptionalAttribute(AttributePosition),
 }
 
 /// Some Jinja filters take the name of an attribute to read from each item of a list, as in
@@ -50,39 +53,41 @@ enum Depth {
 type AttributePosition = Option<usize>;
 
 const KEYWORD_ONLY: AttributePosition = None;
-/// The position of the attribute name `"zone"` in a Jinja filter call such as `list |
-/// groupby("zone")`. It is 1, because the piped value `list` counts as argument 0.
+/// The position of `"zone"` in the filter call `groupby("zone")`. It is 1, because the value that
+/// is piped into the filter counts as argument 0.
 const FIRST_ARGUMENT: AttributePosition = Some(1);
 const SECOND_ARGUMENT: AttributePosition = Some(2);
 
-/// Jinja's built-in filters, in groups of space-separated names. Each group's `Depth` says where to
+/// Jinja's built-in filters, in groups of space-separated names. Each group's `Check` says where to
 /// look for undefined values in the filter's arguments.
-const FILTERS: [(&str, Depth); 5] = [
+const FILTERS: [(&str, Check); 5] = [
     (
         "abs attr batch bool capitalize chain count first float indent int items last length \
          lines list lower reject reverse round safe select slice split title trim upper zip",
-        Depth::Arguments,
+        Check::Arguments,
     ),
     (
         "dictsort pprint replace string tojson urlencode",
-        Depth::Items,
+        Check::Items,
     ),
-    ("max min sort unique", Depth::AnyItem(KEYWORD_ONLY)),
-    ("groupby sum", Depth::AnyItem(FIRST_ARGUMENT)),
-    ("rejectattr selectattr", Depth::Optional(FIRST_ARGUMENT)),
+    ("max min sort unique", Check::AttributeOfAny(KEYWORD_ONLY)),
+    ("groupby sum", Check::AttributeOfAny(FIRST_ARGUMENT)),
+    (
+        "rejectattr selectattr",
+        Check::OptionalAttribute(FIRST_ARGUMENT),
+    ),
 ];
 
-/// Jinja's built-in tests (such as `even` in `x is even`), in groups of space-separated names. We
-/// make these tests fail on an undefined argument, so that a typo in a template is noticed. The
-/// group with `Depth::Items` also fails if a list or map argument contains an undefined value.
-const TESTS: [(&str, Depth); 2] = [
+/// Jinja's built-in tests, such as `even` in `x is even`, in groups of space-separated names. Each
+/// group's `Check` says where to look for undefined values in the test's arguments.
+const TESTS: [(&str, Check); 2] = [
     (
         "divisibleby endingwith even lower odd startingwith upper",
-        Depth::Arguments,
+        Check::Arguments,
     ),
     (
         "== != < <= > >= eq equalto ge greaterthan gt in le lessthan lt ne",
-        Depth::Items,
+        Check::Items,
     ),
 ];
 
@@ -90,12 +95,11 @@ const TESTS: [(&str, Depth); 2] = [
 pub(crate) fn refuse(environment: &mut Environment<'static>) {
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_formatter(|out, state, value| {
-        require_items(state, value)?;
+        require_deeply_defined(state, value)?;
         escape_formatter(out, state, value)
     });
-    // Replace minijinja's filters and tests with wrappers, which reject undefined arguments and
-    // then call the original. minijinja does not export all of the originals as functions. So keep
-    // a copy of the environment that still has them, and call them by name there.
+    // minijinja does not export all of its filters and tests as functions. So keep a copy of the
+    // environment that still has the originals, for the wrappers to call them by name.
     let built_in = Arc::new(environment.clone());
     wrap_filters(environment, &built_in);
     wrap_tests(environment, &built_in);
@@ -103,12 +107,12 @@ pub(crate) fn refuse(environment: &mut Environment<'static>) {
 }
 
 fn wrap_filters(environment: &mut Environment<'static>, built_in: &Arc<Environment<'static>>) {
-    for (name, depth) in names(&FILTERS) {
+    for (name, check) in names(&FILTERS) {
         let built_in = built_in.clone();
         environment.add_filter(
             name,
             move |state: &State, arguments: Rest<ValueOrKwargs>| {
-                let arguments = checked_arguments(state, depth, arguments)?;
+                let arguments = checked_arguments(state, check, arguments)?;
                 run_in(&built_in, state, |fresh_state| {
                     fresh_state.apply_filter(name, &arguments)
                 })
@@ -118,12 +122,12 @@ fn wrap_filters(environment: &mut Environment<'static>, built_in: &Arc<Environme
 }
 
 fn wrap_tests(environment: &mut Environment<'static>, built_in: &Arc<Environment<'static>>) {
-    for (name, depth) in names(&TESTS) {
+    for (name, check) in names(&TESTS) {
         let built_in = built_in.clone();
         environment.add_test(
             name,
             move |state: &State, arguments: Rest<ValueOrKwargs>| {
-                let arguments = checked_arguments(state, depth, arguments)?;
+                let arguments = checked_arguments(state, check, arguments)?;
                 run_in(&built_in, state, |fresh_state| {
                     fresh_state.perform_test(name, &arguments)
                 })
@@ -139,43 +143,43 @@ fn wrap_tests(environment: &mut Environment<'static>, built_in: &Arc<Environment
 /// `State`. These four need the `State` of the template that is being rendered, because they call
 /// other filters or escape text.
 fn wrap_stateful_filters(environment: &mut Environment<'static>) {
-    for (name, depth, filter) in [
+    for (name, check, filter) in [
         (
             "map",
-            Depth::Optional(KEYWORD_ONLY),
+            Check::OptionalAttribute(KEYWORD_ONLY),
             Value::from_function(filters::map),
         ),
         (
             "join",
-            Depth::EachItem(SECOND_ARGUMENT),
+            Check::AttributeOfEach(SECOND_ARGUMENT),
             Value::from_function(filters::join),
         ),
         (
             "format",
-            Depth::Items,
+            Check::Items,
             Value::from_function(filters::format),
         ),
         (
             "escape",
-            Depth::Items,
+            Check::Items,
             Value::from_function(filters::escape),
         ),
-        ("e", Depth::Items, Value::from_function(filters::escape)),
+        ("e", Check::Items, Value::from_function(filters::escape)),
     ] {
         environment.add_filter(
             name,
             move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
-                let arguments = checked_arguments(state, depth, arguments)?;
+                let arguments = checked_arguments(state, check, arguments)?;
                 filter.call(state, &arguments)
             },
         );
     }
 }
 
-fn names(table: &[(&'static str, Depth)]) -> impl Iterator<Item = (&'static str, Depth)> {
+fn names(table: &[(&'static str, Check)]) -> impl Iterator<Item = (&'static str, Check)> {
     table
         .iter()
-        .flat_map(|&(names, depth)| names.split(' ').map(move |name| (name, depth)))
+        .flat_map(|&(names, check)| names.split(' ').map(move |name| (name, check)))
 }
 
 /// Lets the closure `work` call one of minijinja's original filters or tests. The template's own
@@ -199,10 +203,10 @@ fn run_in<T>(
 }
 
 /// Checks the arguments of a Jinja filter or test for undefined values, and returns the arguments
-/// if there are none. `depth` says whether to look inside lists and maps too.
+/// if there are none.
 fn checked_arguments(
     state: &State,
-    depth: Depth,
+    check: Check,
     arguments: Rest<ValueOrKwargs>,
 ) -> Result<Vec<Value>, Error> {
     let arguments = arguments.into_values();
@@ -214,9 +218,8 @@ fn checked_arguments(
         require_defined(state, &named.peek::<Value>(name)?)?;
     }
 
-    // The first argument of a Jinja filter is the piped value, such as `servers` in `servers |
-    // sort`. `items` iterates over the elements of that value, and yields nothing if it is not
-    // iterable.
+    // The items of the piped value, such as `servers` in `servers | sort`. There are none if that
+    // value is not iterable.
     let items = || {
         positional
             .first()
@@ -225,29 +228,26 @@ fn checked_arguments(
             .flatten()
     };
     let paths = |position| attribute_paths(positional, &named, position);
-    match depth {
-        Depth::Arguments => {}
-        Depth::Items => {
+    match check {
+        Check::Arguments => {}
+        Check::Items => {
             for value in &arguments {
-                require_items(state, value)?;
+                require_deeply_defined(state, value)?;
             }
         }
-        // The template has passed a `default=` argument, as the Jinja filters `groupby` and `map`
-        // allow. Items that lack the named attribute then get that default, which is no error. So
-        // skip the arms below, which check that the attribute exists.
+        // With `default=`, as the filters `groupby` and `map` allow, an item may lack the
+        // attribute.
         _ if named.has("default") => {}
-        Depth::EachItem(position) => {
+        Check::AttributeOfEach(position) => {
             let path = paths(position)?;
             for item in items() {
                 state.consume_fuel(1)?;
-                require_items(state, &field(&item, &path)?)?;
+                require_deeply_defined(state, &field(&item, &path)?)?;
             }
         }
-        Depth::AnyItem(position) => require_in_any(state, items, &paths(position)?)?,
-        Depth::Optional(position) => {
-            // If the list holds service instances, fail if they lack the attribute that the
-            // template names, because that must be a typo. All instances have the same fields, so
-            // looking at the first one is enough.
+        Check::AttributeOfAny(position) => require_in_any(state, items, &paths(position)?)?,
+        Check::OptionalAttribute(position) => {
+            // All service instances have the same fields, so looking at the first one is enough.
             let first_instance = || items().take(1).filter(is_instance);
             require_in_any(state, first_instance, &paths(position)?)?;
         }
@@ -255,10 +255,9 @@ fn checked_arguments(
     Ok(arguments)
 }
 
-/// Some Jinja filters take an argument that says which attributes to read from each item of a list,
-/// as in `sort(attribute="meta.zone,port")`. Returns that argument as one string, without splitting
-/// it at the commas. A number is converted to a string too. The string is empty if the template has
-/// not passed the argument.
+/// Returns a filter's argument that names attributes, such as `meta.zone,port` in
+/// `sort(attribute="meta.zone,port")`. A number is converted to a string. The string is empty if
+/// the template has not passed the argument.
 fn attribute_paths(
     positional: &[Value],
     named: &Kwargs,
@@ -334,7 +333,7 @@ fn require_defined(state: &State, value: &Value) -> Result<(), Error> {
 
 /// Returns an error if `value` is undefined, or if it is a list or map that contains an undefined
 /// value at any depth.
-fn require_items(state: &State, value: &Value) -> Result<(), Error> {
+fn require_deeply_defined(state: &State, value: &Value) -> Result<(), Error> {
     let mut pending = Vec::new();
     let mut next = Some((value.clone(), 0));
     while let Some((value, level)) = next {

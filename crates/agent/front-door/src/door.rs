@@ -1,5 +1,6 @@
 //! Starts, reloads and stops a *front door*: a load balancer that takes its routes from its
-//! settings and from service tags.
+//! settings and from service tags. `Ready::new` first loads the files that the settings name.
+//! `FrontDoor::start` then applies the result, or `FrontDoor::change` does on a reload.
 //!
 //! Each listener has a `Proxy` that accepts its connections. All of them route through one `Edge`,
 //! which holds the route table and the certificates. Background tasks keep the `Edge` in step with
@@ -98,10 +99,9 @@ impl Ready {
         let balancer = config.balancer.clone();
         let instance = location.instance.clone();
         let mut settings = Settings::clone(&config.settings);
-        // The configured datacenter is empty if the balancer should use the agent's own. It stays
-        // empty in `CatalogScope`, so that catalog requests omit the `dc` parameter. But
-        // `settings.tags.datacenter` needs the real name, because it replaces `$DC` in the routing
-        // tags of services.
+        // An empty datacenter means the agent's own. It stays empty in `CatalogScope`, so that
+        // catalog requests omit the `dc` parameter. The routing tags need the real name, to replace
+        // `$DC`.
         let configured_datacenter = balancer.datacenter.clone();
         let tags_datacenter = if configured_datacenter.is_empty() {
             &location.datacenter
@@ -220,14 +220,14 @@ impl FrontDoor {
         let has_acme_block = new.tls.acme.is_some();
         let is_tls_unchanged = old.tls == new.tls
             && old.listeners == new.listeners
-            // Also restart the certificate tasks if a file that the `acme` settings refer to has
-            // changed on disk since the ACME client read it.
+            // The files that the `acme` settings name may have changed since they were read.
             && self.acme.is_current(has_acme_block);
         let restart_result = if is_tls_unchanged {
             Ok(())
         } else {
             self.start_certificate_work()
         };
+        // Update the listeners even if the certificate tasks could not be restarted.
         self.serve(sockets).and(restart_result)
     }
 

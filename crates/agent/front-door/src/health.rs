@@ -1,5 +1,8 @@
 //! Finds the problems that keep a front door (a load balancer with a route table) from serving its
 //! routes. This is the single source for `lb routes`, `why url`, the metrics and `tribune status`.
+//!
+//! `HealthInspector::problems` examines the catalog, the mesh certificate and the backend services.
+//! `health` sums up the result, and `start_reporter` sends it to the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,12 +72,8 @@ impl HealthInspector {
             }
         }
 
-        // Check the certificates with which the load balancer calls services in the mesh.
-        // `identity` holds them, and is `None` if the balancer does not use the mesh.
-        //
-        // If the certificates are missing, requests are refused, so the problem goes into
-        // `failures`. If only their renewal has failed, the old ones are still in use. That problem
-        // goes into `delays`, the list for cases in which the balancer works with outdated data.
+        // Without its mesh certificates, the load balancer refuses requests, which is a failure. If
+        // only their renewal has failed, it still uses the old ones, which is a delay.
         let identity = self.identity.borrow().clone();
         let lacks_identity = identity
             .as_ref()
@@ -194,13 +193,13 @@ fn report(edge: &Edge, Problems { failures, delays }: Problems) -> Option<Routin
 /// purpose.
 fn refused_tag_warnings(table: &Table) -> Vec<&Warning> {
     let allowed = table.settings().tags.allowed_hosts.as_ref();
-    let is_wanted = |service: &str| {
+    let deserves_warning = |service: &str| {
         !service.is_empty() && allowed.is_none_or(|hosts| hosts.condition(service).is_some())
     };
     table
         .warnings()
         .iter()
-        .filter(|warning| warning.effect != Effect::Served && is_wanted(&warning.service))
+        .filter(|warning| warning.effect != Effect::Served && deserves_warning(&warning.service))
         .collect()
 }
 

@@ -1,4 +1,5 @@
-//! Follows the instances of one service, for any kind of load balancer.
+//! Follows the instances of one service, for any kind of load balancer. `follow` repeats a health
+//! query, and a `Follower` passes each answer to the load balancer, which is an `InstanceSink`.
 //!
 //! Invariant: the last known instances stay in use after any failure, unless the agent refuses to
 //! show them.
@@ -124,14 +125,13 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
             Err(error) => {
                 let denial = Denial::of(&error);
                 follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
-                // The read has failed, and the load balancer now shows an error until the next
-                // successful read. `runner` normally returns an answer only if the data has
-                // changed. Make it return the next answer in any case, so that the error gets
-                // cleared. This does not reset the backoff between retries.
+                // `runner` normally returns an answer only if the data has changed. Make it return
+                // the next one in any case, so that the error gets cleared. This does not reset the
+                // backoff between retries.
                 runner.forget_answer();
                 if denial.is_some() {
-                    let is_needed = sink.hide();
-                    if !is_needed {
+                    let wants_updates = sink.hide();
+                    if !wants_updates {
                         return;
                     }
                 }
@@ -161,8 +161,8 @@ impl Follower<'_> {
         if answer.is_filtered && rows.is_empty() {
             let no_error = "";
             self.report(Problem::Filtered, &no_error);
-            let is_needed = self.sink.hide();
-            return is_needed.then(|| Instances::pause_after(decode_time));
+            let wants_updates = self.sink.hide();
+            return wants_updates.then(|| Instances::pause_after(decode_time));
         }
         if self.problem.is_some() {
             self.problem = None;
@@ -178,8 +178,8 @@ impl Follower<'_> {
             self.left_nodes(self.sink.missing_nodes(&rows)).await
         };
         let update_start = Instant::now();
-        let is_needed = self.sink.set_rows(rows, &left_nodes);
-        is_needed.then(|| Instances::pause_after(decode_time + update_start.elapsed()))
+        let wants_updates = self.sink.set_rows(rows, &left_nodes);
+        wants_updates.then(|| Instances::pause_after(decode_time + update_start.elapsed()))
     }
 
     /// Looks up `nodes` in the catalog, and returns those that have left the cluster.

@@ -121,7 +121,8 @@ impl Observer {
         question
     }
 
-    /// Explains what the load balancer would do with a request, for `tribune why url`.
+    /// Explains what the load balancer would do with a request, for `tribune why url`. The report's
+    /// `obstacle` says why the request would fail, and is empty if no reason is found.
     ///
     /// # Errors
     /// If the URL is not valid, or no listener matches it.
@@ -132,15 +133,10 @@ impl Observer {
         let left_out = self.edge.left_out_instances();
         let is_trusted = |hop| self.edge.trusts(hop);
         let explanation = explain::explain(&table, &left_out, &question, &is_trusted)?;
-        let listener = self
-            .listeners
-            .iter()
-            .find(|(name, _)| *name == explanation.listener);
-        let listen = listener
-            .map(|(_, address)| address.to_string())
-            .unwrap_or_default();
         let mut report = UrlReport {
-            listen,
+            listen: self
+                .listen_address(&explanation.listener)
+                .unwrap_or_default(),
             problems: self.problems(),
             ..UrlReport::default()
         };
@@ -153,10 +149,8 @@ impl Observer {
             self.add_backends(&mut report, route, question.split_url().host);
             report.obstacle = self.missing_auth_server(route).unwrap_or_default();
         }
-        // `report.obstacle` tells the operator why a request for this URL would fail. If the URL's
-        // route would come from service tags, and the load balancer has not read the catalog yet, a
-        // real request would wait a limited time for that read, and get a 503 if it does not
-        // finish. So in that case, overwrite `report.obstacle` with this reason.
+        // A request whose route depends on service tags waits a limited time for the first read of
+        // the catalog, and then gets a 503. This overrides any other obstacle found so far.
         let depends_on_tags = match matched_route {
             Some(route) => !matches!(route.origin, Origin::Settings { .. }),
             None => explanation.outcome == Outcome::NoRoute,
@@ -179,6 +173,11 @@ impl Observer {
             explanation,
             ..report
         })
+    }
+
+    fn listen_address(&self, listener: &str) -> Option<String> {
+        let (_, address) = self.listeners.iter().find(|(name, _)| name == listener)?;
+        Some(address.to_string())
     }
 
     fn has_read_catalog(&self) -> bool {
@@ -291,6 +290,7 @@ fn route_of<'a>(table: &'a Table, row: &RouteRow) -> Option<&'a Route> {
 /// ejected for a while after failed requests, because the balancer still uses it if no other
 /// instance is left.
 fn may_get_requests(instance: &BalancedInstance) -> bool {
+    // `out` is the reason why an instance gets no requests.
     let is_in_use = instance.out.is_empty();
     is_in_use || is_ejected(instance)
 }

@@ -39,18 +39,17 @@ pub(crate) struct CatalogScope {
     pub datacenter: String,
 }
 
-/// The state of the task that watches the catalog for a load balancer. `is_complete` becomes true
-/// once the task has read the whole catalog. `problem` holds the error, if any, that keeps it from
-/// receiving further changes.
+/// The state of the task that watches the catalog for a load balancer.
 #[derive(Default)]
 pub(crate) struct Progress {
+    /// True once the whole catalog has been read.
     pub is_complete: watch::Sender<bool>,
+    /// The error, if any, that keeps further changes of the catalog from arriving.
     pub problem: watch::Sender<Option<Arc<CatalogError>>>,
 }
 
-/// Keeps a load balancer's route table in step with the tags of services. It applies each catalog
-/// update to `mirror`, a local copy of the catalog. It then passes the changed services to `edge`,
-/// which holds the route table.
+/// Applies catalog updates to `mirror`, and passes the changed services to `edge`, which holds the
+/// load balancer's route table.
 struct Follower {
     edge: Edge,
     progress: Arc<Progress>,
@@ -58,7 +57,7 @@ struct Follower {
     /// When a service's last instances vanish because their agents have left, the proxy keeps its
     /// routes for a while, in case the agents are only restarting. This maps each of those services
     /// to the time at which to call `Edge::set_service` again, so that the routes can expire.
-    away_until: HashMap<String, Instant>,
+    routes_kept_until: HashMap<String, Instant>,
     /// True while the agent denies the load balancer's ACL token access to the catalog. In this
     /// state, `edge` has been told to forget all service instances.
     is_hidden: bool,
@@ -85,7 +84,7 @@ pub(crate) async fn follow(
         edge,
         progress,
         mirror: Mirror::default(),
-        away_until: HashMap::new(),
+        routes_kept_until: HashMap::new(),
         is_hidden: false,
     };
     loop {
@@ -114,7 +113,7 @@ pub(crate) async fn follow(
 
         loop {
             let mut batch = Vec::new();
-            let next_expiry = follower.away_until.values().min().copied();
+            let next_expiry = follower.routes_kept_until.values().min().copied();
             tokio::select! {
                 // If routing by tags is off, no task sends events, and `recv_many` may return 0.
                 // The pattern `1..` then disables this branch, so that the loop does not spin.
@@ -145,10 +144,8 @@ impl Follower {
     /// Removes the routes that tags have declared, because routing by service tags is off.
     async fn remove_all_routes(&mut self) {
         self.progress.problem.send_replace(None);
-        // Remove all routes from tags by pretending that the catalog is now empty. Normally, the
-        // routes of vanished nodes are kept for a while, in case the nodes are only restarting.
-        // That does not happen if the nodes vanish because of changed ACL permissions, so give that
-        // as the cause.
+        // Pretend that the catalog is now empty. Give changed ACL permissions as the cause, because
+        // otherwise the routes of vanished nodes would be kept for a while.
         let empty_snapshot = Update {
             reset: Some(ResetCause::Permissions),
             ..Update::default()
@@ -157,17 +154,12 @@ impl Follower {
     }
 
     /// Applies a batch of catalog events, which may be empty, and updates the routes of the changed
-    /// services.
-    ///
-    /// If the nodes that ran a service have left the cluster, the service keeps its routes for a
-    /// grace period (see `away_until`). This function also updates the services whose grace period
-    /// has ended.
+    /// services. Also updates the services whose time in `routes_kept_until` has come.
     async fn apply(&mut self, batch: Vec<CatalogEvent>) {
         let mut changed = Changed::new();
         let mut has_snapshot = false;
-        // A `Refused` event means that the agent has denied the load balancer access to the
-        // catalog. If catalog data arrives after that event, access has been restored. So access is
-        // still denied only if `Refused` is the last event of the batch.
+        // Access to the catalog is still denied only if `Refused` is the last event of the batch.
+        // Data that arrives after that event shows that access has been restored.
         let is_refused = matches!(batch.last(), Some(CatalogEvent::Refused));
         for event in batch {
             if let CatalogEvent::Update(update) = event {
@@ -177,7 +169,7 @@ impl Follower {
         }
 
         let now = Instant::now();
-        for (name, until) in &self.away_until {
+        for (name, until) in &self.routes_kept_until {
             if *until <= now {
                 changed.entry(name.clone()).or_default();
             }
@@ -214,8 +206,8 @@ impl Follower {
                 self.edge
                     .set_service(&name, self.mirror.rows(&name), &departed_nodes);
             match keep_routes_for {
-                Some(time) => self.away_until.insert(name, Instant::now() + time),
-                None => self.away_until.remove(&name),
+                Some(time) => self.routes_kept_until.insert(name, Instant::now() + time),
+                None => self.routes_kept_until.remove(&name),
             };
             if turn_began.elapsed() >= TURN_TIME_MAX {
                 tokio::task::yield_now().await;

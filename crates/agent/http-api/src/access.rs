@@ -2,6 +2,9 @@
 //! requests pass through unchecked. This module checks the permissions that the route table demands
 //! for the agent's own data, refuses a request that cannot succeed before its long body is read,
 //! and adds the reason to each refusal.
+//!
+//! `run` wraps each handler. It calls `check`, which fetches the caller's permissions, and lets
+//! `decide` compare them with the route's demand.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -185,9 +188,7 @@ pub async fn run(
         return Err(error);
     };
     if ROUTES_WITH_BRIEF_DENIAL.contains(&route.pattern) {
-        // On these routes, Consul responds with just "Permission denied", without naming the
-        // missing permission. `Denial::ServersOnly` happens to have exactly that message, so reuse
-        // it.
+        // `Denial::ServersOnly` is used only for its message, which is just "Permission denied".
         error.text = Denial::ServersOnly.to_string().into();
     }
     if !has_token {
@@ -212,8 +213,8 @@ pub async fn with_txn_reason(
     outcome: &TxnOutcome,
     reply: Reply,
 ) -> Reply {
-    // Find out whether the client sent an ACL token of its own. A request without one has already
-    // been given the agent's default token, so treat the default token as if none was sent.
+    // A request without an ACL token has already been given the agent's default token, so that
+    // token counts as none.
     let has_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
     if !has_token || !outcome.is_denied() {
         return reply;
@@ -221,10 +222,8 @@ pub async fn with_txn_reason(
     let Ok(permissions) = permissions(api, caller).await else {
         return reply;
     };
-    // Repeat the ACL check of each operation locally, to learn which permission is missing. The
-    // check normally consults the catalog, but here it gets empty tables, so it may deny operations
-    // that the server allowed. Therefore, use only a denial that matches one of the errors from the
-    // server.
+    // The local ACL check gets empty catalog tables, so it may deny operations that the server
+    // allowed. Use only a denial that matches one of the errors from the server.
     let confirmed = op_denials(&CatalogTables::default(), &permissions, ops)
         .into_iter()
         .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())));
@@ -318,16 +317,13 @@ fn decide(
     }
 }
 
-/// Records the client address of a request that has no token. Operators can list these addresses to
-/// see which clients a default ACL policy of `deny` would lock out.
+/// Records the client address of a request that has no token, and the permission that it needs.
+/// This does not decide on access. It shows operators which clients a default ACL policy of `deny`
+/// would lock out.
 fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
     let need = match permission {
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
-        // The agent records which permissions requests without a token need, so that an operator
-        // can see what a default policy of `deny` would block. The record is only informational,
-        // and does not decide on access.
-        //
         // ACL rules for sessions are written per node name, but the URL has only a session id. This
         // agent's node is the best guess, because a session belongs by default to the node of the
         // agent that created it.

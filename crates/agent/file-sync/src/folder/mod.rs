@@ -62,15 +62,21 @@ pub fn check_names(files: &Files) -> Result<(), FolderError> {
 }
 
 fn name_problem(name: &str, files: &Files) -> Option<&'static str> {
-    if name.split('/').any(|part| matches!(part, "" | "." | "..")) {
+    if name
+        .split('/')
+        .any(|segment| matches!(segment, "" | "." | ".."))
+    {
         Some("it has an empty path segment, \".\" or \"..\"")
-    } else if name.split('/').any(|part| part.len() > PART_BYTES_MAX) {
+    } else if name
+        .split('/')
+        .any(|segment| segment.len() > PART_BYTES_MAX)
+    {
         Some("a path segment is too long")
     } else if name.split('/').count() > PARTS_MAX {
         Some("it has too many path segments")
     } else if name.contains(char::is_control) {
         Some("it has a control character")
-    } else if name.split('/').any(|part| part.starts_with(RESERVED)) {
+    } else if name.split('/').any(|segment| segment.starts_with(RESERVED)) {
         Some("that name is reserved for Tribune")
     } else if parents(name).any(|parent| files.contains_key(parent)) {
         Some("one of its parent directories is also a key")
@@ -99,22 +105,19 @@ pub fn check_spellings<'a>(
         .map_err(|clash| FolderError(clash.to_string()))
 }
 
-/// An open directory.
+/// An open directory whose files are synced with KV keys.
 #[derive(Debug)]
 pub struct Folder {
     tree: Tree,
-    /// A suffix for the names of Tribune's hidden bookkeeping files, so that several templates can
-    /// write their output files to one directory. It is empty if a KV prefix is synced to the whole
-    /// directory.
+    /// The suffix for the names of Tribune's hidden bookkeeping files, as passed to `Folder::open`.
     tag: String,
     permissions: Permissions,
     /// The last known mode and owner of each synced file that is not readable by everyone. If such
     /// a file is deleted and later created again, it gets them back, so that it does not become
     /// public with the default mode. `Ledger::read` fills this map.
     private: BTreeMap<String, FileAccess>,
-    /// The open handle of a hidden subdirectory that serves as a lock, so that no two processes
-    /// update the synced files at once. This is `None` until `Folder::lock` is called, which is not
-    /// necessary for only comparing files.
+    /// The locked staging directory, which keeps other processes from updating the synced files.
+    /// `None` until `Folder::lock` is called.
     lock: Option<File>,
     /// True if an interrupted update was found and rolled back when the directory was locked.
     pub(crate) was_rolled_back: bool,
@@ -125,16 +128,11 @@ pub struct Folder {
 pub struct Changes {
     pub written: Files,
     pub deleted: BTreeSet<String>,
-    /// Some file systems treat names such as `DB` and `db` as the same. This maps each new path to
-    /// the existing path with which it collides in that way. The existing path must be deleted
-    /// before the new one is created, or the file would keep its old name.
+    /// Maps each new path to an existing path that the file system treats as the same name, such as
+    /// `db` to `DB`. The existing path must be deleted first, or the file would keep its old name.
     respelled: BTreeMap<String, String>,
-    /// True if `Folder::compare` must be called again with the directory locked. The other fields
-    /// are then still empty.
-    ///
-    /// This happens if a file name exists on disk in another spelling, such as `DB` for `db`. To
-    /// find out which file is meant, `compare` has to create test files, and that requires the
-    /// lock.
+    /// True if `Folder::compare` must be called again with the directory locked, because a file
+    /// name exists on disk in another spelling. The other fields are then still empty.
     needs_lock: bool,
 }
 
@@ -143,12 +141,8 @@ impl Changes {
         self.written.is_empty() && self.deleted.is_empty() && !self.needs_lock
     }
 
-    /// On some file systems, names that differ only in case or Unicode normalisation refer to the
-    /// same file. If the keys under `DB/` are renamed to `db/`, the directory would keep its old
-    /// name there. An update therefore deletes `DB` and creates `db`.
-    ///
-    /// If this update makes such a replacement for the path `name` or one of its parents, returns
-    /// the affected path: `db` for the name `db/host`. Otherwise returns `None`.
+    /// Returns `name` or one of its parents, if that path replaces another spelling of itself. For
+    /// example, if the keys under `DB/` are renamed to `db/`, this returns `db` for `db/host`.
     fn respelled_path<'a>(&self, name: &'a str) -> Option<&'a str> {
         paths(name).find(|path| self.respelled.contains_key(*path))
     }
@@ -260,7 +254,9 @@ impl Folder {
             Ok(is_current) => Ok(!is_current),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
             // A file becomes a directory, or a directory becomes a file.
-            Err(error) if is_other_type(&error) && self.is_replaced(name, deleted) => Ok(true),
+            Err(error) if is_other_type(&error) && self.is_obstacle_deleted(name, deleted) => {
+                Ok(true)
+            }
             Err(error) => Err(self.tree.failure(name, &error)),
         }
     }
@@ -307,7 +303,7 @@ impl Folder {
 
     /// A new file cannot be created at `name` if a directory has that path, or if one of its parent
     /// paths is a file. Returns true if deleting the files in `deleted` removes that obstacle.
-    fn is_replaced(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
+    fn is_obstacle_deleted(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
         parents(name).any(|parent| deleted.contains(parent)) || self.is_fully_deleted(name, deleted)
     }
 
@@ -317,8 +313,7 @@ impl Folder {
             Ok(entries) => entries
                 .iter()
                 .all(|entry| self.is_fully_deleted(entry, deleted)),
-            // Reading `name` as a directory has failed, so assume that it is a file, and check
-            // whether that file is to be deleted.
+            // `name` cannot be listed, so assume that it is a file.
             Err(_) => deleted.contains(name),
         }
     }
@@ -378,31 +373,32 @@ impl Folder {
     pub fn apply(&self, changes: &Changes) -> Result<(), FolderError> {
         Moves::plan(self, changes)?.run(changes)?;
         for name in &changes.deleted {
-            for parent in parents(name).rev() {
-                // Keep an empty directory if somebody has customised its permissions. If it were
-                // removed and later created again, those permissions would be lost.
-                let is_customised = !self.tree.has_new_permissions(parent, self.permissions);
-                if is_customised {
-                    break;
-                }
-                let removed = self.tree.remove_empty(parent);
-                if removed.is_err() {
-                    break;
-                }
-            }
+            self.remove_empty_parents(name);
         }
         Ok(())
     }
 
-    /// Ends an update of the synced files, by removing the hidden directory that marks an update as
-    /// in progress.
+    /// Removes the directories above the deleted file `name` that are now empty, innermost first.
+    fn remove_empty_parents(&self, name: &str) {
+        for parent in parents(name).rev() {
+            // Keep an empty directory if somebody has customised its permissions. If it were
+            // removed and later created again, those permissions would be lost.
+            let is_customised = !self.tree.has_new_permissions(parent, self.permissions);
+            if is_customised {
+                break;
+            }
+            let removed = self.tree.remove_empty(parent);
+            if removed.is_err() {
+                break;
+            }
+        }
+    }
+
+    /// Ends an update of the synced files, by removing the staging directory.
     ///
-    /// If the update was only half done, it is first rolled back. If that fails, the hidden
-    /// directory stays, so that the next process tries the rollback again.
+    /// A half-done update is first rolled back. If that fails, the staging directory stays, so that
+    /// the next process tries the rollback again.
     pub fn finish(&self) {
-        // Clean up after the update that held the lock. If that update stopped halfway through
-        // replacing the synced files, `Moves::recover` puts the old files back. Otherwise it only
-        // deletes the update's temporary files.
         if self.lock.is_some() && Moves::recover(self).is_ok() {
             let _ = self.tree.remove_all(&staging_name(&self.tag));
         }

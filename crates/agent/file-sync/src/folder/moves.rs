@@ -26,6 +26,10 @@ use super::{Changes, Folder, FolderError, Permissions, RESERVED};
 const SINGLE_SYNCS_MAX: usize = 64;
 /// The path of the synced directory itself. All other paths are relative to it.
 const ROOT: &str = "";
+/// The file name of the list of moves, before the first move and after the last.
+const PLAN: &str = "plan";
+/// The file name of the list of moves, while old and new files may be mixed.
+const INTENT: &str = "intent";
 
 /// What an update does to one path in the synced directory. Each action is carried out by renaming,
 /// so that it can be rolled back. For example, `Delete` moves the file into a hidden directory.
@@ -89,9 +93,7 @@ impl<'a> Moves<'a> {
             moves.extend(actions.iter().map(|action| (path.to_owned(), *action)));
         }
 
-        // Some existing names differ from a new name only in case or Unicode normalisation, such as
-        // `db` and `DB`. The file system treats the two as one name, so delete the existing names
-        // before anything is added.
+        // Delete the old spellings before anything is added, because they occupy the new names.
         let early_deletes = old_spellings
             .into_iter()
             .map(|name| (name.to_owned(), Action::Delete));
@@ -104,8 +106,7 @@ impl<'a> Moves<'a> {
     /// Carries out the update, and rolls it back if a step fails.
     pub fn run(&self, changes: &Changes) -> Result<(), FolderError> {
         let result = self.prepare_and_move(changes);
-        // Call `recover` whatever the result. It removes the temporary files, and if the update has
-        // failed, it first undoes the renames.
+        // Call `recover` even after a success, because it also removes the temporary files.
         let recovered = Moves::recover(self.folder);
         result?;
         recovered?;
@@ -118,7 +119,7 @@ impl<'a> Moves<'a> {
         for number in 0..self.all.len() {
             self.go(number, is_back)?;
         }
-        self.rename_list("intent", "plan")
+        self.rename_list(INTENT, PLAN)
     }
 
     /// Rolls back an unfinished update, and removes the hidden files of any update. Returns false
@@ -129,32 +130,25 @@ impl<'a> Moves<'a> {
             folder,
             all: Vec::new(),
         };
-        let intent = tree.text(&moves.list_path("intent"))?;
+        let intent = tree.text(&moves.list_path(INTENT))?;
         if let Some(text) = &intent {
             moves.all = parse_list(text).ok_or_else(|| moves.damaged_intent())?;
             let is_back = true;
             for number in (0..moves.all.len()).rev() {
                 moves.go(number, is_back)?;
             }
-            moves.rename_list("intent", "plan")?;
-        } else if let Ok(Some(text)) = tree.text(&moves.list_path("plan")) {
-            // The file `plan` lists the renames of an earlier update, and so tells us in which
-            // directories that update has left temporary files.
-            //
-            // If `plan` cannot be parsed, assume that the update crashed while writing it, and use
-            // an empty list. Nothing is missed, because an update creates its other temporary files
-            // only after `plan` is complete.
+            moves.rename_list(INTENT, PLAN)?;
+        } else if let Ok(Some(text)) = tree.text(&moves.list_path(PLAN)) {
+            // The list of moves shows in which directories an earlier update has left temporary
+            // files. A damaged list counts as empty, because an update creates its other temporary
+            // files only after the list is complete.
             moves.all = parse_list(&text).unwrap_or_default();
         }
 
         // Also remove the copy of the new files that was made for the user's check command.
         folder.drop_copy();
-        // An update of the synced files creates a hidden temporary directory in each directory that
-        // it changes. Remove all of these.
-        //
-        // Go in reverse order, so that the one at the root of the synced tree is removed last. It
-        // holds the list of changed paths, which the next process needs to find the others if this
-        // cleanup is interrupted.
+        // Go in reverse order, so that the hidden directory of the root is removed last. It holds
+        // the list of moves, which the next process needs if this cleanup is interrupted.
         for (name, hidden) in moves.directories().iter().rev() {
             tree.remove_all(hidden)
                 .map_err(|error| tree.failure(name, &error))?;
@@ -171,17 +165,13 @@ impl<'a> Moves<'a> {
             "cannot roll back an interrupted update of {}, so old and new files may be mixed: {} \
              is damaged. Check the files, and then delete it",
             self.folder.tree.path.display(),
-            self.list_path("intent")
+            self.list_path(INTENT)
         ))
     }
 
-    /// Prepares an update, so that only renames are needed to complete it. This step does all the
-    /// work that needs disk space: it writes the new files to temporary paths, and backs up the
-    /// files that they will replace.
-    ///
-    /// It saves the list of pending renames in a file called `plan`. When everything is ready, it
-    /// changes that file's name to `intent`. After a crash, `plan` thus means that only temporary
-    /// files need cleaning up, and `intent` means that the update must be rolled back.
+    /// Prepares an update, so that only renames are needed to complete it. This does all the work
+    /// that needs disk space: it saves the list of moves, writes the new files to temporary paths,
+    /// and backs up the files that they will replace.
     pub fn prepare(&self, changes: &Changes) -> Result<(), FolderError> {
         let tree = &self.folder.tree;
         for (name, hidden) in self.directories() {
@@ -191,7 +181,7 @@ impl<'a> Moves<'a> {
 
         let syncs_each = changes.written.len() <= SINGLE_SYNCS_MAX;
         for (number, (name, action)) in self.all.iter().enumerate() {
-            let [new, old] = self.hidden_names(number, name);
+            let [new, old] = self.new_and_old_paths(number, name);
             if *action == Action::Replace {
                 self.keep_old(name, &old)
                     .map_err(|error| tree.failure(name, &error))?;
@@ -213,7 +203,7 @@ impl<'a> Moves<'a> {
         if !syncs_each {
             self.sync_file_systems()?;
         }
-        self.rename_list("plan", "intent")
+        self.rename_list(PLAN, INTENT)
     }
 
     /// Creates `hidden`, the subdirectory that holds the temporary files for `directory`. If
@@ -223,7 +213,7 @@ impl<'a> Moves<'a> {
         let tree = &self.folder.tree;
         tree.hidden_directory(hidden)?;
         if directory == ROOT {
-            let mut list = tree.create(&self.list_path("plan"), Permissions::default())?;
+            let mut list = tree.create(&self.list_path(PLAN), Permissions::default())?;
             list.write_all(&serde_json::to_vec(&self.all)?)?;
             sync_all(&list)?;
         }
@@ -242,22 +232,18 @@ impl<'a> Moves<'a> {
         syncs_each: bool,
     ) -> io::Result<()> {
         let written = self.folder.write_new(staged, name, content)?;
-        // If `syncs_each` is true, make this file durable right now. Otherwise, the whole file
-        // system is synced once, later. On some operating systems (`NEEDS_WRITE_OUT`), that later
-        // sync is not enough by itself, and each file must first be flushed to the drive with
-        // `write_out`.
-        if syncs_each || NEEDS_WRITE_OUT {
-            let sync = if syncs_each { sync_all } else { write_out };
-            sync(&written)?;
-            // If the update adds a whole new directory, it builds that directory at the temporary
-            // path `move_source`, and `staged` is a file somewhere inside it. In that case, also
-            // sync the directories from `move_source` down to the file.
-            //
-            // Every `parent` is a prefix of `staged`, so comparing lengths is enough to select
-            // those directories.
-            for parent in parents(staged).filter(|parent| parent.len() >= move_source.len()) {
-                sync(&self.folder.tree.directory(parent)?)?;
-            }
+        if !syncs_each && !NEEDS_WRITE_OUT {
+            // The whole file system is synced later, which makes this file durable too.
+            return Ok(());
+        }
+        // On some operating systems (`NEEDS_WRITE_OUT`), syncing the whole file system is enough
+        // only if each file has first been flushed to the drive with `write_out`.
+        let sync = if syncs_each { sync_all } else { write_out };
+        sync(&written)?;
+        // If a whole new directory is added, also sync the directories from `move_source` down to
+        // the file. Every `parent` is a prefix of `staged`, so its length is enough to select them.
+        for parent in parents(staged).filter(|parent| parent.len() >= move_source.len()) {
+            sync(&self.folder.tree.directory(parent)?)?;
         }
         Ok(())
     }
@@ -282,17 +268,14 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// Performs step `number` of an update. Each step is one rename, which either puts a new file
-    /// in place or moves a deleted file away.
-    ///
-    /// To roll back a failed update, pass true for `is_back`. The step is then undone if it has
-    /// taken place.
+    /// Makes move `number`, which either puts a new file in place or moves a deleted file away. If
+    /// `is_back` is true, undoes the move instead, provided that it has taken place.
     pub fn go(&self, number: usize, is_back: bool) -> Result<(), FolderError> {
         let Some((name, action)) = self.all.get(number) else {
             return Ok(());
         };
         let tree = &self.folder.tree;
-        let [new, old] = self.hidden_names(number, name);
+        let [new, old] = self.new_and_old_paths(number, name);
         let renamed = if is_back {
             self.undo_move(*action, name, &new, &old)
         } else if *action == Action::Delete {
@@ -314,12 +297,9 @@ impl<'a> Moves<'a> {
             // The new content is still at its temporary path, so there is no rename to undo.
             return Ok(());
         }
-        // We are rolling back an update, which renames each new file from a temporary path (`new`)
-        // to its final path (`name`). Nothing is at `new`, so assume that this rename has taken
-        // place. If the update added the file (`Action::Add`), undo that by renaming it back.
-        //
-        // That is impossible if the temporary directory has vanished, as can happen on a tmpfs. The
-        // added file then stays in place, so that the rest of the rollback can go on.
+        // Move an added file back to its temporary path. If the hidden directory has vanished, as
+        // can happen on a tmpfs, the file stays in place so that the rest of the rollback can go
+        // on.
         let (hidden_directory, _) = split(new);
         if action == Action::Add && exists(name)? && exists(hidden_directory)? {
             return tree.rename(name, new);
@@ -331,14 +311,8 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Marks on disk that an update starts or stops replacing files, by renaming the file that
-    /// lists the update's steps.
-    ///
-    /// That file is renamed from `plan` to `intent` before the first step, and back to `plan` after
-    /// the last. If a process finds `intent` after a crash, it knows that old and new files may be
-    /// mixed, and rolls the update back.
-    ///
-    /// The directories are synced to disk first, and the new name is synced afterwards.
+    /// Renames the list of moves between `PLAN` and `INTENT`, to mark on disk that an update starts
+    /// or stops replacing files. The directories are synced first, and the new name afterwards.
     fn rename_list(&self, from: &str, to: &str) -> Result<(), FolderError> {
         self.sync_directories()?;
         let tree = &self.folder.tree;
@@ -410,19 +384,13 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// Returns two temporary paths for the file `name`: one for its new content, and one for the
-    /// backup of its old content. They end in `N.new` and `N.old`, where `N` is `number`, the
-    /// file's position in the list of renames.
-    fn hidden_names(&self, number: usize, name: &str) -> [String; 2] {
+    /// Returns the temporary paths for move `number` of the file `name`: one for its new content,
+    /// and one for the backup of its old content.
+    fn new_and_old_paths(&self, number: usize, name: &str) -> [String; 2] {
         ["new", "old"].map(|which| format!("{}/{number}.{which}", self.hidden_path(split(name).0)))
     }
 
-    /// Returns the path of the file that lists the planned changes to the synced directory. `name`
-    /// is either `plan` or `intent`.
-    ///
-    /// The file is called `intent` while the changes are being made, and `plan` before and
-    /// afterwards. After a crash, the name thus shows whether the directory is half updated and
-    /// needs a rollback.
+    /// Returns the path of the file that lists the moves. `name` is either `PLAN` or `INTENT`.
     fn list_path(&self, name: &str) -> String {
         format!("{}/{name}", self.hidden_path(ROOT))
     }

@@ -1,11 +1,11 @@
-//! Keeps keys apart on a file system that ignores case or Unicode normalisation, as macOS does.
+//! Keeps keys apart on a file system that ignores case or Unicode normalisation, as macOS does. A
+//! spelling is one of several names that the file system treats as the same, such as `DB` and `db`.
+//! A path is an alias if it finds a file that is stored under another spelling.
 //!
-//! The rules differ between file systems, so an update experiments: it creates empty files in the
-//! staging directory, and checks under which other names they can be found. It assumes the same
-//! rules for the whole tree. A preview may not write, so it finds only clashes of ASCII letters.
-//!
-//! A spelling is one of several names that the file system treats as the same, such as `DB` and
-//! `db`. A path is an alias if it finds a file that is stored under another spelling.
+//! The rules differ between file systems, so an update (`Spellings::resolve`) experiments: it
+//! creates empty files in the staging directory, and checks under which other names they can be
+//! found. It assumes the same rules for the whole tree. A preview (`check_case`) may not write, so
+//! it finds only clashes of ASCII letters.
 //!
 //! Invariant: a key never changes or deletes a file that belongs to another spelling.
 
@@ -88,9 +88,8 @@ pub(super) struct Removals {
 
 /// What a path resolves to on the disk.
 enum Found {
-    /// The path either exists under the requested name, or does not exist at all. It does not lead
-    /// to some other file, as `db` would lead to `DB` on a file system that ignores case. The
-    /// string is the path in the form in which the file system stores it.
+    /// The path either exists under the requested name, or does not exist at all. Holds the path in
+    /// the form in which the file system stores it.
     OwnOrAbsent(String),
     /// The path resolves to an entry whose name differs in case or Unicode normalisation. Holds the
     /// path of that entry.
@@ -101,21 +100,20 @@ enum Found {
 /// treats as equal. Directory listings are cached, so create a new value after the files have
 /// changed.
 pub(super) struct Spellings<'a, N> {
-    names: &'a N,
+    disk: &'a N,
     /// The directory for the test files that reveal how the file system compares names. The caller
     /// removes it.
     scratch: &'a str,
-    /// How many subdirectories have been created in `scratch` to test how the file system compares
-    /// names. The counter also gives each of them a unique name.
+    /// How many test directories have been created in `scratch`. The count also names each of them.
     experiments: usize,
     /// The cached listing of each directory, or `None` if the directory could not be listed.
     listings: HashMap<String, Option<BTreeSet<String>>>,
 }
 
 impl<'a, N: Names> Spellings<'a, N> {
-    pub fn new(names: &'a N, scratch: &'a str) -> Self {
+    pub fn new(disk: &'a N, scratch: &'a str) -> Self {
         Spellings {
-            names,
+            disk,
             scratch,
             experiments: 0,
             listings: HashMap::new(),
@@ -134,12 +132,9 @@ impl<'a, N: Names> Spellings<'a, N> {
         paths(name).any(|path| self.is_alias(path))
     }
 
-    /// Decides which files and directories an update must remove. `gone` names the files whose KV
-    /// keys were deleted, and `wanted` names the files that should exist afterwards.
-    ///
-    /// The result has the files in `gone`. It also lists existing names that block a wanted name.
-    /// For example, on a file system that ignores case, `DB` must be removed before `db` can be
-    /// created.
+    /// Decides which files and directories an update must remove: the files in `gone`, whose KV
+    /// keys were deleted, and other spellings that block a name in `wanted`. `wanted` names the
+    /// files that should exist afterwards.
     pub fn resolve(
         &mut self,
         wanted: &[&str],
@@ -153,16 +148,12 @@ impl<'a, N: Names> Spellings<'a, N> {
             }
         }
 
-        // Find the wanted files whose names are already taken. For example, on a file system that
-        // ignores case, the file `db` cannot be created while `DB` exists. That is an error, unless
-        // this update deletes `DB` anyway.
+        // Find the wanted files whose names are already taken by another spelling.
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
-                // The KV key `key` still exists, so make sure that its file (`listed`) is not
-                // deleted. If the file system normalises Unicode, two different keys can map to the
-                // same file name. The file may then have been scheduled for deletion because the
-                // other key was removed.
+                // Keep the file of a wanted key. If the file system normalises Unicode, a deleted
+                // key may have had the same file name.
                 (_, Found::OwnOrAbsent(listed)) => {
                     removals.deleted.remove(&listed);
                 }
@@ -170,10 +161,8 @@ impl<'a, N: Names> Spellings<'a, N> {
             }
         }
         for (key, path, other) in occupied {
-            // `path` collides with the existing path `other`, because the file system treats both
-            // as the same name. That is an error, unless this update deletes `other` completely.
-            // Several keys may lie in the same directory `path`, so run this test only for the
-            // first of them.
+            // A taken name is an error, unless this update deletes `other` completely. Several keys
+            // may lie in the same directory `path`, so test only the first of them.
             let is_checked = removals.respelled.contains_key(path);
             if !is_checked && !self.is_fully_deleted(&other, &removals.deleted) {
                 return Err(clash(key, path, Occupant::File(other)));
@@ -183,9 +172,8 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(removals)
     }
 
-    /// Returns an error if two KV keys would collide on a file system that ignores case or Unicode
-    /// normalisation. For example, `db` and `DB` would be written to the same file. `db/a` and
-    /// `DB/b` also collide, because their directory can have only one of the two names.
+    /// Fails if two KV keys would collide on this file system, as `db` and `DB` may. `db/a` and
+    /// `DB/b` then collide too, because their directory can have only one of the two names.
     fn check_keys(&mut self, wanted: &[&str]) -> Result<(), SpellingError> {
         // Group the paths of all keys and of their parent directories by the directory that
         // contains them. Each path maps to the first key in which it occurs, for use in error
@@ -210,30 +198,27 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(())
     }
 
-    /// Fails if two names in one directory would refer to the same file, as `db` and `DB` do on a
-    /// file system that ignores case. `keys` maps each path in the directory to a KV key that is
-    /// stored at or below that path. The KV key is needed for the error message.
+    /// Fails if two names in one directory would refer to the same file. `keys` maps each path in
+    /// the directory to a KV key at or below that path, for the error message.
     ///
     /// The names are created one by one in a test directory. If a name already exists there, it
     /// clashes with an earlier one.
     fn check_directory(&mut self, keys: &SortedMap<&str, &str>) -> Result<(), SpellingError> {
         let with_all_names = self.new_experiment();
         for (path, key) in keys {
-            let part = last_segment(path);
-            if looks_reserved(part) {
+            let segment = last_segment(path);
+            if looks_reserved(segment) {
                 return Err(clash(key, path, Occupant::Reserved));
             }
-            if !self.names.exists(&join(&with_all_names, part)) {
-                self.names.touch(&join(&with_all_names, part))?;
+            if !self.disk.exists(&join(&with_all_names, segment)) {
+                self.disk.touch(&join(&with_all_names, segment))?;
                 continue;
             }
-            // The file system treats this name as equal to one of the names tested before. To find
-            // out which one, create a file with this name in an empty directory. Then look up each
-            // of the other names there. A lookup that succeeds must have found this file.
-            let alone = self.create_alone(part)?;
+            // This name clashes with an earlier one. To find out which, create it alone in an empty
+            // directory, and look up each of the other names there.
+            let alone = self.create_alone(segment)?;
             for (other_path, other_key) in keys {
-                if other_path != path && self.names.exists(&join(&alone, last_segment(other_path)))
-                {
+                if other_path != path && self.disk.exists(&join(&alone, last_segment(other_path))) {
                     let other = Occupant::Key {
                         path: (*other_path).into(),
                         key: (*other_key).into(),
@@ -254,7 +239,7 @@ impl<'a, N: Names> Spellings<'a, N> {
         let decomposed_accent = "ae\u{301}";
         Ok([other_case, decomposed_accent]
             .iter()
-            .any(|other| self.names.exists(&join(&alone, other))))
+            .any(|other| self.disk.exists(&join(&alone, other))))
     }
 
     /// Looks up `name` on disk, one path segment at a time. Stops at the first segment whose name
@@ -277,40 +262,33 @@ impl<'a, N: Names> Spellings<'a, N> {
         if !self.is_alias(path) {
             return Ok(Found::OwnOrAbsent(path.to_owned()));
         }
-        let names = self.names;
-        let (directory, part) = split(path);
-        let alone = self.create_alone(part)?;
+        let disk = self.disk;
+        let (directory, segment) = split(path);
+        let alone = self.create_alone(segment)?;
         // Read back the name under which the file system has stored our test file. It may differ
-        // from `part`. For example, HFS+ stores an accented letter as two characters.
-        let stored = names.list(&alone)?;
+        // from `segment`. For example, HFS+ stores an accented letter as two characters.
+        let stored = disk.list(&alone)?;
         let Some(entries) = self.listing(directory) else {
             return Ok(Found::OwnOrAbsent(path.to_owned()));
         };
         // A macOS companion file `._NAME` must not be taken for `NAME`, nor the other way round.
         let is_candidate = |entry: &&String| {
-            entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
+            entry.starts_with(COMPANION_PREFIX) == segment.starts_with(COMPANION_PREFIX)
         };
-        // `part` is the file name that we are looking up. Find out whether `directory` contains
-        // that very name, or only one that differs in case or Unicode normalisation and so belongs
-        // to another KV key.
-        //
-        // Comparing with `part` is not enough, because the file system may alter a name when
-        // storing it. So compare with `stored`, the name that the file system gave to a test file
-        // that we created as `part`.
+        // The file is the key's own if the directory lists it under the same name as the test file.
         if let Some(entry) = stored.intersection(entries).find(is_candidate) {
             return Ok(Found::OwnOrAbsent(join(directory, entry)));
         }
-        // Find the directory entry that the file system treats as the same name as `part`. It most
-        // likely differs from `part` only in case, so try those entries first.
+        // Find the directory entry that the file system treats as the same name as `segment`. It
+        // most likely differs from `segment` only in case, so try those entries first.
         let likely = entries
             .iter()
-            .filter(|entry| entry.eq_ignore_ascii_case(part));
+            .filter(|entry| entry.eq_ignore_ascii_case(segment));
         let mut candidates = likely.chain(entries).filter(is_candidate);
-        match candidates.find(|entry| names.exists(&join(&alone, entry))) {
+        match candidates.find(|entry| disk.exists(&join(&alone, entry))) {
             Some(other) => Ok(Found::OtherSpelling(join(directory, other))),
-            // The path exists, but the file system equates its name with no entry of our directory
-            // listing. The file may have been created after we listed the directory. Report that we
-            // know of no conflicting name.
+            // No listed entry matches, so no other spelling is known. The file may have been
+            // created after the directory was listed.
             None => Ok(Found::OwnOrAbsent(path.to_owned())),
         }
     }
@@ -318,57 +296,52 @@ impl<'a, N: Names> Spellings<'a, N> {
     /// Returns true if this file, or every file below this directory, is in `deleted`. A macOS
     /// companion file `._NAME` is ignored, since it disappears together with `NAME`.
     fn is_fully_deleted(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
-        let Ok(parts) = self.names.list(name) else {
-            // Reading `name` as a directory has failed, so assume that it is a file, and check
-            // whether that file is to be deleted.
+        let Ok(segments) = self.disk.list(name) else {
+            // `name` cannot be listed, so assume that it is a file.
             return deleted.contains(name);
         };
-        let is_companion = |part: &str| {
-            part.strip_prefix(COMPANION_PREFIX)
-                .is_some_and(|owner| parts.contains(owner))
+        let is_companion = |segment: &str| {
+            segment
+                .strip_prefix(COMPANION_PREFIX)
+                .is_some_and(|owner| segments.contains(owner))
         };
-        parts
-            .iter()
-            .all(|part| is_companion(part) || self.is_fully_deleted(&join(name, part), deleted))
+        segments.iter().all(|segment| {
+            is_companion(segment) || self.is_fully_deleted(&join(name, segment), deleted)
+        })
     }
 
+    /// Returns true if `path` exists although the listing of its directory lacks that exact name.
+    /// For example, `db` opens `DB` on a file system that ignores case.
     fn is_alias(&mut self, path: &str) -> bool {
-        let (directory, part) = split(path);
-        // Find out whether `path` opens a file that is stored under a different name, as `db` opens
-        // `DB` on a file system that ignores case. That is so if `path` exists although the
-        // directory listing lacks that exact name.
-        //
-        // Listing a large directory is slow, so first try to open a few variants of the name, such
-        // as with swapped case. If none of them exists, no other spelling leads to this file, and
-        // the listing is not needed. This shortcut is only for ASCII names, because other names
-        // have too many variants in Unicode.
-        let exists = |other: String| self.names.exists(&join(directory, &other));
-        let may_be_alias = !part.is_ascii() || other_spellings(part).any(exists);
+        let (directory, segment) = split(path);
+        // Listing a large directory is slow, so first try a few other spellings of the name. If
+        // none exists, the path is no alias. This shortcut is only for ASCII names, because other
+        // names have too many spellings in Unicode.
+        let exists = |other: String| self.disk.exists(&join(directory, &other));
+        let may_be_alias = !segment.is_ascii() || other_spellings(segment).any(exists);
         may_be_alias
-            && self.names.exists(path)
+            && self.disk.exists(path)
             && self
                 .listing(directory)
-                .is_some_and(|parts| !parts.contains(part))
+                .is_some_and(|segments| !segments.contains(segment))
     }
 
     fn listing(&mut self, directory: &str) -> Option<&BTreeSet<String>> {
         let listing = self.listings.entry(directory.to_owned());
         listing
-            .or_insert_with(|| self.names.list(directory).ok())
+            .or_insert_with(|| self.disk.list(directory).ok())
             .as_ref()
     }
 
-    /// Creates a scratch directory that contains only a file named `part`, and returns its path.
-    /// The caller then looks up other names in that directory, to learn which of them the file
-    /// system treats as equal to `part`.
-    fn create_alone(&mut self, part: &str) -> io::Result<String> {
+    /// Creates a test directory that contains only a file named `segment`, and returns its path.
+    /// Another name that can be found there is a spelling of `segment`.
+    fn create_alone(&mut self, segment: &str) -> io::Result<String> {
         let directory = self.new_experiment();
-        self.names.touch(&join(&directory, part))?;
+        self.disk.touch(&join(&directory, segment))?;
         Ok(directory)
     }
 
-    /// Returns an unused path for a scratch directory. The caller creates files there to find out
-    /// which names the file system treats as equal, such as `DB` and `db`.
+    /// Returns an unused path for a directory of test files.
     fn new_experiment(&mut self) -> String {
         self.experiments += 1;
         format!("{}/{}", self.scratch, self.experiments)
@@ -450,13 +423,13 @@ fn finds_other_case(names: &impl Names) -> Option<bool> {
 /// Returns true if a file system that ignores case or Unicode normalisation might confuse two of
 /// these names, or confuse one with a name reserved for Tribune. Any non-ASCII name counts as a
 /// possible clash.
-fn may_clash<'n>(parts: impl Iterator<Item = &'n str>) -> bool {
+fn may_clash<'n>(segments: impl Iterator<Item = &'n str>) -> bool {
     let mut seen = BTreeSet::new();
-    for part in parts {
-        if !part.is_ascii() || looks_reserved(part) {
+    for segment in segments {
+        if !segment.is_ascii() || looks_reserved(segment) {
             return true;
         }
-        let is_new = seen.insert(part.to_ascii_lowercase());
+        let is_new = seen.insert(segment.to_ascii_lowercase());
         if !is_new {
             return true;
         }
@@ -464,14 +437,14 @@ fn may_clash<'n>(parts: impl Iterator<Item = &'n str>) -> bool {
     false
 }
 
-/// Returns up to two other spellings of the ASCII file name `part`: one with its letter case
+/// Returns up to two other spellings of the ASCII file name `segment`: one with its letter case
 /// swapped, and one with equivalent Unicode characters.
 ///
 /// They serve to test whether a file system ignores case or Unicode normalisation. If it finds the
 /// file under neither of these spellings, it will not find it under any other spelling either.
 ///
 /// Source: `UnicodeData.txt`, in which three characters are canonically equivalent to ASCII.
-fn other_spellings(part: &str) -> impl Iterator<Item = String> {
+fn other_spellings(segment: &str) -> impl Iterator<Item = String> {
     let swap_case = |letter: char| {
         if letter.is_ascii_lowercase() {
             letter.to_ascii_uppercase()
@@ -486,14 +459,15 @@ fn other_spellings(part: &str) -> impl Iterator<Item = String> {
         other => other,
     };
     let spellings: [String; 2] = [
-        part.chars().map(swap_case).collect(),
-        part.chars().map(equivalent).collect(),
+        segment.chars().map(swap_case).collect(),
+        segment.chars().map(equivalent).collect(),
     ];
-    spellings.into_iter().filter(move |other| other != part)
+    spellings.into_iter().filter(move |other| other != segment)
 }
 
-fn looks_reserved(part: &str) -> bool {
-    part.get(..RESERVED.len())
+fn looks_reserved(segment: &str) -> bool {
+    segment
+        .get(..RESERVED.len())
         .is_some_and(|start| start.eq_ignore_ascii_case(RESERVED))
 }
 
@@ -520,11 +494,11 @@ fn last_segment(path: &str) -> &str {
     segment
 }
 
-fn join(directory: &str, part: &str) -> String {
+fn join(directory: &str, segment: &str) -> String {
     if directory.is_empty() {
-        part.to_owned()
+        segment.to_owned()
     } else {
-        format!("{directory}/{part}")
+        format!("{directory}/{segment}")
     }
 }
 

@@ -57,9 +57,8 @@ struct Collector {
     /// are kept if the event stream breaks. The next stream either continues where the old one
     /// stopped, or begins with a `reset` event, which discards them.
     update: Update,
-    /// `Some` if the agent has started to send a full copy of the catalog, but no service instance
-    /// has arrived since. The value is the time at which the copy started. It is used to report a
-    /// problem if the catalog stays empty for too long.
+    /// The time at which the last snapshot started, as long as no service instance has arrived
+    /// since. A catalog that stays empty for too long is reported as a problem.
     empty_since: Option<Instant>,
     /// True if the agent has lost contact with the leader, according to the last `bookmark` event
     /// (a status message in the change stream).
@@ -75,10 +74,9 @@ impl CatalogFeed {
             self.events.rewind();
             self.has_snapshot = false;
         }
-        // Status 500 may mean that the cluster has no leader. If we have no snapshot of the catalog
-        // to resume from, try a stale read next, because an outdated catalog is better than none.
-        // If the stale read fails too, go back to a normal read, because a leader may have been
-        // elected in the meantime.
+        // Status 500 may mean that the cluster has no leader. Without a snapshot, alternate between
+        // stale and normal reads: an outdated catalog is better than none, but a leader may have
+        // been elected in the meantime.
         let may_lack_leader = error.status() == Some(500);
         let was_stale = self.is_stale;
         self.is_stale = may_lack_leader && !self.has_snapshot && !was_stale;
@@ -101,9 +99,9 @@ impl CatalogFeed {
             let open = |from| ready(Ok(Response::open(reader, from, is_stale)));
             let event = self.events.next(open, pause).await?;
             if let Some(update) = self.collector.add(&event, &reader.settings)? {
-                // Reject our first copy of the catalog if it is empty and came from a stale read.
-                // The server that answered may never have been in contact with a leader, and so may
-                // have no data although the cluster does.
+                // Reject the first snapshot if it is empty and came from a stale read. The server
+                // that answered may never have had contact with a leader, and so may lack the
+                // cluster's data.
                 let is_catalog_empty = self.collector.empty_since.is_some();
                 let may_be_cut_off = is_stale && !self.has_snapshot && is_catalog_empty;
                 if may_be_cut_off {
@@ -165,46 +163,14 @@ impl Collector {
     ) -> Result<Option<Update>, CatalogError> {
         let is_complete = match event.name.as_str() {
             "reset" => {
-                // A `reset` event says that the agent is about to resend the whole catalog. Find
-                // out whether the cause is a change of ACL permissions. If so, a missing node may
-                // just be hidden from our token, and must not be treated as having left the
-                // cluster.
-                //
-                // The event reports changed permissions with the reason `rights`. But if the agent
-                // is interrupted while it resends the catalog, it starts over with a second `reset`
-                // that gives a different reason. So also check the cause stored for the first
-                // `reset`.
-                let have_permissions_changed = decode::<Reset>(event)?.reason == "rights"
-                    || self.update.reset == Some(ResetCause::Permissions);
-                let cause = if have_permissions_changed {
-                    ResetCause::Permissions
-                } else {
-                    ResetCause::Other
-                };
-                self.update = Update {
-                    reset: Some(cause),
-                    ..Update::default()
-                };
-                self.empty_since = Some(Instant::now());
+                self.begin_snapshot(&decode::<Reset>(event)?);
                 false
             }
             "instance" => {
-                let Change::<CheckServiceNode> {
-                    node,
-                    name,
-                    after,
-                    more,
-                    ..
-                } = decode(event)?;
-                let row = after.and_then(|row| Row::of(row, settings));
-                // A row of `None` tells the receiver to remove the instance. A snapshot replaces
-                // all known instances anyway, so it needs no `None` rows.
-                let is_in_snapshot = self.update.reset.is_some();
-                if row.is_some() || !is_in_snapshot {
-                    self.update.rows.push((RowId { node, id: name }, row));
-                }
-                self.empty_since = None;
-                !more
+                let change: Change<CheckServiceNode> = decode(event)?;
+                let is_last = !change.more;
+                self.add_instance(change, settings);
+                is_last
             }
             "node" => {
                 let Change::<IgnoredAny> {
@@ -225,22 +191,52 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
-                // This arm returns whether the changes collected in `self.update` are complete, and
-                // may be applied. A `bookmark` event only reports the agent's status, and can
-                // arrive between two rows of one catalog write. So any changes that are waiting may
-                // be only half of a write, and must be held back.
+                // A `bookmark` event can arrive between two rows of one catalog write. Pending
+                // changes may thus be only half of a write, and must be held back.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.
             _ => false,
         };
-        // Return the collected changes only if they are complete and this event has an id. If the
-        // stream breaks, the next stream resumes from the last id, so the returned changes must end
-        // at one.
+        // An update must end at an event with an id, because a broken stream resumes from the last
+        // id.
         if !is_complete || event.id.is_none() {
             return Ok(None);
         }
         Ok(Some(std::mem::take(&mut self.update)))
+    }
+
+    /// Discards the pending update, because the agent is about to resend the whole catalog.
+    fn begin_snapshot(&mut self, reset: &Reset) {
+        // After a change of ACL permissions (the reason `rights`), a missing node may just be
+        // hidden from the token, and must not count as having left. An interrupted snapshot starts
+        // over with a different reason, so the cause of the pending one counts too.
+        let have_permissions_changed =
+            reset.reason == "rights" || self.update.reset == Some(ResetCause::Permissions);
+        let cause = if have_permissions_changed {
+            ResetCause::Permissions
+        } else {
+            ResetCause::Other
+        };
+        self.update = Update {
+            reset: Some(cause),
+            ..Update::default()
+        };
+        self.empty_since = Some(Instant::now());
+    }
+
+    fn add_instance(&mut self, change: Change<CheckServiceNode>, settings: &Settings) {
+        let Change {
+            node, name, after, ..
+        } = change;
+        let row = after.and_then(|row| Row::of(row, settings));
+        // A row of `None` tells the receiver to remove the instance. A snapshot replaces all known
+        // instances anyway, so it needs no `None` rows.
+        let is_in_snapshot = self.update.reset.is_some();
+        if row.is_some() || !is_in_snapshot {
+            self.update.rows.push((RowId { node, id: name }, row));
+        }
+        self.empty_since = None;
     }
 
     /// Tells `reader` about any problem with the stream of catalog changes. One problem is that the

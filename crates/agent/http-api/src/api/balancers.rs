@@ -152,9 +152,8 @@ impl Observers {
     }
 }
 
-/// The user has asked how the URL in `question` would be routed, and `reports` holds the answer of
-/// each load balancer. If some of those balancers listen on the URL's port, this keeps only their
-/// answers. Otherwise it keeps all answers.
+/// Keeps only the reports of the load balancers that listen on the port of the question's URL. If
+/// none listens there, keeps all reports.
 fn prefer_port_of_url(reports: &mut Vec<UrlReport>, question: &Question) {
     let port = question
         .url

@@ -68,8 +68,7 @@ struct Fragment {
 
 impl Fragment {
     /// Returns the cached JSON if it was encoded from the same catalog rows that the list item
-    /// `piece` consists of. Otherwise the JSON cannot be reused for `piece`, and this returns
-    /// `None`.
+    /// `piece` consists of.
     fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
         let has_same_rows = self.piece.rows().eq(piece.rows());
         has_same_rows.then(|| self.bytes.clone())
@@ -131,10 +130,8 @@ impl Fragments {
     fn store(&self, fragments: Vec<Fragment>, layout: Layout) {
         let mut cache = self.lock();
         for fragment in fragments {
-            // A cache entry holds JSON, and also an `Arc` of each catalog row from which that JSON
-            // was encoded, in order to detect changes. Those rows stay in memory even after the
-            // catalog has replaced them. Count the size of the JSON twice, as an estimate that
-            // includes the rows.
+            // A fragment keeps its catalog rows in memory even after the catalog has replaced them.
+            // Count the size of the JSON twice, as an estimate that includes those rows.
             let bytes = 2 * fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
             cache.insert(fragment.piece.key(layout), fragment, bytes);
         }
@@ -150,11 +147,8 @@ impl Fragments {
 }
 
 impl Piece {
-    /// Returns the memory addresses of the catalog rows that this list item shows. Rows are
-    /// immutable, so the cache can compare addresses to tell cheaply whether its JSON for the item
-    /// is still valid.
-    ///
-    /// For a service instance, the service's row comes first.
+    /// Returns the memory addresses of the catalog rows that this list item shows, so that items
+    /// can be compared cheaply. For a service instance, the service's row comes first.
     pub fn rows(&self) -> impl Iterator<Item = usize> {
         let (main, node, checks) = match self {
             Piece::Health(instance) => (
@@ -186,8 +180,7 @@ impl Piece {
     /// Encodes `self` as an item of a JSON list, including the comma before it.
     fn render(&self, layout: Layout) -> Bytes {
         // To get the right indentation, encode a list that contains only this item. Then turn
-        // `[item]` into `,item`. With the comma included, cached items can later be concatenated
-        // into a list without adding separators.
+        // `[item]` into `,item`.
         let mut list = match self {
             Piece::Health(instance) => to_json(&[health(instance)], layout),
             Piece::Service(instance) => {
@@ -213,8 +206,8 @@ fn join_items(mut parts: Vec<Bytes>, layout: Layout) -> Bytes {
     };
     parts.push(end);
     let mut list = parts.concat();
-    // Every encoded item starts with a comma, so `list` does too. Overwrite that first comma with
-    // the opening bracket. An empty list already starts with `[`, and is unaffected.
+    // Overwrite the first item's comma with the opening bracket. An empty list already starts with
+    // `[`, and is unaffected.
     if let Some(first) = list.first_mut() {
         *first = b'[';
     }

@@ -344,22 +344,7 @@ impl Api {
     /// Computes the metadata headers for the answer to a read.
     pub fn meta(&self, shared: &SharedAnswer, options: &Options) -> Meta {
         let answer = shared.answer();
-        // Choose the `X-Consul-Index` to report. An answer has two indexes. `index` counts every
-        // change to the data. `index_without_wait` is the value that Consul would report, which can
-        // be lower, because Consul ignores changes to nodes for some queries.
-        //
-        // Prefer Consul's value. But a blocking query that has seen a change must return a higher
-        // index than the one that the client sent. If Consul's value is too low for that, use
-        // `index`.
-        let is_high_enough = options
-            .read
-            .wait
-            .is_none_or(|wait| answer.index_without_wait > wait.index);
-        let index = if is_high_enough {
-            answer.index_without_wait
-        } else {
-            answer.index
-        };
+        let index = index_to_report(shared, options);
 
         // Find the values for `X-Consul-KnownLeader` and `X-Consul-LastContact`. On a client agent,
         // they come with the answer from the server. Otherwise, use this agent's own values.
@@ -372,7 +357,7 @@ impl Api {
         };
         Meta {
             is_filtered: answer.is_filtered,
-            ..Meta::new(index.0, contact, consistency)
+            ..Meta::new(index, contact, consistency)
         }
     }
 
@@ -411,9 +396,8 @@ impl Api {
         }
 
         let pool = &self.membership.lan;
-        // We are building the explanation for a "no leader" error. `why_alone` says why this agent
-        // sees no Tribune server in its gossip pool, if that is the case. Add it only if the agent
-        // really knows no leader, because otherwise gossip is not the cause of the error.
+        // `why_alone` says why this agent sees no Tribune server in its gossip pool. That explains
+        // the error only if the agent really knows no leader.
         let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
         if why_alone.is_none() || self.cluster.contact().known_leader {
             return cause;
@@ -422,10 +406,27 @@ impl Api {
             (Some(cause), Some(why_alone)) if self.config.role.server => {
                 Some(format!("{cause}. Also, {why_alone}"))
             }
-            // If gossip has found no server (`why_alone`), report only that, because it fully
-            // explains why a client agent has no leader. Otherwise report `cause`.
+            // On a client agent, finding no server by gossip fully explains the lack of a leader.
             (cause, why_alone) => why_alone.or(cause),
         }
+    }
+}
+
+/// Chooses the `X-Consul-Index` for the answer to a read.
+///
+/// `index_without_wait` is the value that Consul would report, and is preferred. It can be lower
+/// than `index`, because Consul ignores changes to nodes for some queries.
+fn index_to_report(shared: &SharedAnswer, options: &Options) -> u64 {
+    let answer = shared.answer();
+    // A blocking query that has seen a change must return a higher index than the client sent.
+    let is_high_enough = options
+        .read
+        .wait
+        .is_none_or(|wait| answer.index_without_wait > wait.index);
+    if is_high_enough {
+        answer.index_without_wait.0
+    } else {
+        answer.index.0
     }
 }
 

@@ -73,6 +73,9 @@ const PROXY_ROUTES: [&str; 3] = [
     "/v1/discovery-chain/",
 ];
 
+const ALLOWED: &str = "allowed";
+/// The verdict on a request that was neither denied nor rate limited, but did not succeed.
+const FAILED: &str = "failed";
 /// The verdict on a request that a rate limit has refused.
 const LIMITED: &str = "limited";
 
@@ -118,20 +121,8 @@ impl AuditedRequest {
         }
 
         call.notes = AuditNotes(Some(Arc::default()));
-        let raw_suffix = match route.pattern {
-            pattern if pattern.starts_with("/v1/kv") => clean(&call.rest),
-            // The path of an ACL route is not logged, because a client may send a secret in place
-            // of an id. The handler records which object was meant.
-            pattern if pattern.starts_with("/v1/acl/") => Cow::default(),
-            _ => Cow::from(&call.rest[..]),
-        };
-        let path_suffix = cut(&String::from_utf8_lossy(&raw_suffix));
-        let mut parameters = Map::new();
-        for name in PARAMETERS {
-            if call.params.has(name) {
-                parameters.insert(name.to_owned(), cut(call.params.public(name)).into());
-            }
-        }
+        let path_suffix = logged_path_suffix(route, call);
+        let parameters = logged_parameters(call);
 
         let mut request = AuditedRequest {
             api: api.clone(),
@@ -228,6 +219,29 @@ impl AuditedRequest {
     }
 }
 
+/// Returns the part of a request's path after the route's pattern, as the audit log shows it.
+fn logged_path_suffix(route: &Route, call: &Call) -> String {
+    let raw_suffix = match route.pattern {
+        pattern if pattern.starts_with("/v1/kv") => clean(&call.rest),
+        // The path of an ACL route is not logged, because a client may send a secret in place
+        // of an id. The handler records which object was meant.
+        pattern if pattern.starts_with("/v1/acl/") => Cow::default(),
+        _ => Cow::from(&call.rest[..]),
+    };
+    cut(&String::from_utf8_lossy(&raw_suffix))
+}
+
+/// Returns those query parameters of a request that are copied to the audit log.
+fn logged_parameters(call: &Call) -> Map<String, Value> {
+    let mut parameters = Map::new();
+    for name in PARAMETERS {
+        if call.params.has(name) {
+            parameters.insert(name.to_owned(), cut(call.params.public(name)).into());
+        }
+    }
+    parameters
+}
+
 /// Derives the result of a request from its response, in the words of the audit log.
 fn verdict_of(method: &Method, status: StatusCode, body: &[u8]) -> &'static str {
     let is_get = *method == Method::GET;
@@ -236,10 +250,10 @@ fn verdict_of(method: &Method, status: StatusCode, body: &[u8]) -> &'static str 
     match status.as_u16() {
         401 | 403 => DENIED,
         429 => LIMITED,
-        404 if is_get => "allowed",
-        400.. => "failed",
-        _ if is_failed_write => "failed",
-        _ => "allowed",
+        404 if is_get => ALLOWED,
+        400.. => FAILED,
+        _ if is_failed_write => FAILED,
+        _ => ALLOWED,
     }
 }
 

@@ -1,7 +1,10 @@
-//! Records in the audit log which keys are deleted when their session ends.
+//! Records in the audit log which keys are deleted when their session ends. Ending a session can
+//! delete the KV keys that it has locked.
 //!
-//! The audit line of a request lists the keys that were deleted by the time of its response. Many
-//! sessions end later, or without a request, so each server also logs a line when a session ends.
+//! The audit line of a request lists the keys that were deleted by the time of its response. For
+//! that, a handler calls `EndingSessions::before` ahead of its write, and `name_keys` after it.
+//! Many sessions end later, or without a request, so each server also runs `audit_session_ends`,
+//! which logs a line when a session ends.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,31 +22,25 @@ use crate::Api;
 use crate::audit_lines::AuditLine;
 use crate::audit_lines::notes::AuditNotes;
 
-/// When a request ends a session, the KV keys that the session has locked may be deleted. This is
-/// the timeout for looking up those keys for the audit log. It is short because requests such as
-/// `/v1/agent/check/fail` must respond even if no server is reachable.
+/// The timeout for looking up the KV keys that were deleted with a session. It is short because
+/// requests such as `/v1/agent/check/fail` must respond even if no server is reachable.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 /// The longest wait of one blocking query for changes to the sessions.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// A request can end sessions, which may delete the keys that they have locked. This type finds
-/// those keys, so that the request's audit line can name them. It does nothing if there is no audit
-/// log, or if no server answers.
-pub struct EndingSessions(Option<Box<Ending>>);
+/// Finds the KV keys that a request deletes by ending sessions, so that its audit line can name
+/// them. It does nothing if there is no audit log, or if no server answers.
+pub struct EndingSessions(Option<Box<KeyLookup>>);
 
-/// A request that ends a session can thereby delete the KV keys that the session has locked. This
-/// holds what is needed to look up those keys after the request, for the audit log.
-struct Ending {
+/// What is needed to look up, after a request, the KV keys that were deleted with their sessions.
+struct KeyLookup {
     notes: AuditNotes,
     /// The read options, including the ACL token, for the query that asks which keys were deleted
     /// along with their sessions.
     read: Read,
-    /// The index of the session table just before the audited HTTP request ran.
-    ///
-    /// Ending a session can delete the KV keys that it has locked, and the request's audit line
-    /// must list those keys. To find them, we ask the servers which keys were deleted with sessions
-    /// that ended after this index.
+    /// The index of the session table just before the audited HTTP request ran. Only sessions that
+    /// ended after this index are looked up.
     since: Index,
     /// Describes which sessions the audited HTTP request is able to end, such as one session by its
     /// id, or those that depend on certain nodes. It serves as a filter, to leave out unrelated
@@ -78,14 +75,11 @@ impl EndingSessions {
         let Some(cause) = cause else {
             return EndingSessions(None);
         };
-        // Choose the token for looking up the KV keys that this request deletes. The result goes
-        // only to the audit log, which should name all of them, so a server reads its own state
-        // with full permissions. A client agent has no such access, and must use the caller's
-        // token.
+        // The audit log should name all deleted KV keys, so a server reads its own state with full
+        // permissions. A client agent has no such access, and must use the caller's token.
         let has_state = api.config.role.server && !api.membership.is_remote;
         let read = stale_read(if has_state { &Caller::Server } else { caller });
-        // Get the current index of the session table, so that we can later ask which sessions have
-        // ended since now. A query that matches no session is a cheap way to get it.
+        // A query that matches no session is a cheap way to get the index of the session table.
         let sessions = api
             .cluster
             .read(query::sessions(SessionQuery::None), read.clone());
@@ -95,7 +89,7 @@ impl EndingSessions {
         };
         let notes = notes.clone();
         let since = index_of(&sessions);
-        EndingSessions(Some(Box::new(Ending {
+        EndingSessions(Some(Box::new(KeyLookup {
             notes,
             read,
             since,
@@ -103,18 +97,17 @@ impl EndingSessions {
         })))
     }
 
-    /// A request can end sessions, and ending a session can delete the KV keys that it has locked.
-    /// This looks up the keys that were deleted in that way, and adds them to the request's entry
-    /// in the audit log. Call it after the request's write.
+    /// Looks up the KV keys that the request has deleted by ending sessions, and adds them to its
+    /// audit line. Call this after the request's write.
     pub fn name_keys(self, api: &Api) -> impl Future<Output = ()> + Send {
         async move {
-            let Some(ending) = self.0 else { return };
-            let Ending {
+            let Some(lookup) = self.0 else { return };
+            let KeyLookup {
                 notes,
                 read,
                 since,
                 cause,
-            } = *ending;
+            } = *lookup;
             let deletions = api
                 .cluster
                 .read(query::session_deletions(since, cause), read);

@@ -1,5 +1,8 @@
 //! Serves `dc=*`: runs the route's usual handler for each datacenter, and merges the responses.
 //!
+//! `read` first asks all datacenters. For a blocking query, it then waits for a change in any of
+//! them, and asks again. Finally it merges the headers (`merge_meta`) and the bodies (`merge`).
+//!
 //! Invariant: every datacenter is either in the response or in the header that lists missing ones.
 
 use std::collections::BTreeMap;
@@ -69,7 +72,7 @@ pub(super) async fn read(
     if call.method != Method::GET {
         return Err(HttpError::bad(UNSUPPORTED_ROUTE));
     }
-    let shape = shape(route).ok_or(HttpError::bad(UNSUPPORTED_ROUTE))?;
+    let shape = shape_of(route).ok_or(HttpError::bad(UNSUPPORTED_ROUTE))?;
     let wait = Options::parse(&call, &api.config)?.read.wait;
     let layout = api.layout(&call.params);
     for name in ["dc", "datacenter", "index", "pretty"] {
@@ -88,7 +91,7 @@ pub(super) async fn read(
     while wait.is_some_and(|wait| wait.index.0 == index_sum(&replies)) {
         let changes: Vec<_> = replies
             .iter()
-            .map(|(name, reply)| Box::pin(request.wait_for_change(name, index(reply))))
+            .map(|(name, reply)| Box::pin(request.wait_for_change(name, index_of(reply))))
             .collect();
         let any_change = timeout_at(deadline, select_all(changes));
         // The wait also ends at the deadline, or when the agent shuts down.
@@ -108,7 +111,7 @@ pub(super) async fn read(
         ..Meta::default()
     };
     let is_cached = request.call.params.has("cached");
-    let has_any_answer = replies.iter().any(|(_, reply)| index(reply).is_some());
+    let has_any_answer = replies.iter().any(|(_, reply)| index_of(reply).is_some());
     let mut bodies = Vec::new();
     let mut missing = Vec::new();
     for (name, reply) in replies {
@@ -156,10 +159,9 @@ impl Request {
     /// response, or `None` if that was an error, in which case this waits for it to recover.
     async fn wait_for_change(&self, name: &str, known_index: Option<u64>) {
         if known_index.is_some() {
-            // Run a blocking query against the datacenter, and return when it ends. Return even if
-            // it fails, because the merged response then changes too: it must report this
-            // datacenter as missing. Pause after a failure, so that repeated failures do not become
-            // a busy loop.
+            // Return even if the blocking query fails, because the merged response must then report
+            // this datacenter as missing. Pause first, so that repeated failures do not become a
+            // busy loop.
             let has_failed = self.ask(name, known_index).await.is_err();
             if has_failed {
                 sleep(RETRY_PAUSE).await;
@@ -206,7 +208,7 @@ fn copy_without_body(call: &Call) -> Call {
 }
 
 /// Returns the form of a route's response, or `None` if the route does not support `dc=*`.
-fn shape(route: &Route) -> Option<Shape> {
+fn shape_of(route: &Route) -> Option<Shape> {
     match route.pattern.strip_prefix("/v1/")? {
         "catalog/nodes" | "catalog/service/" | "catalog/connect/" | "health/service/"
         | "health/connect/" => Some(Shape::Rows),
@@ -237,12 +239,12 @@ fn merge_meta(meta: &mut Meta, reply: &Reply, is_cached: bool) {
 fn index_sum(replies: &[(String, Result<Reply, HttpError>)]) -> u64 {
     replies
         .iter()
-        .filter_map(|(_, reply)| index(reply))
+        .filter_map(|(_, reply)| index_of(reply))
         .fold(0, u64::saturating_add)
 }
 
 /// Returns the `X-Consul-Index` of a successful reply, or `None` for an error.
-fn index(reply: &Result<Reply, HttpError>) -> Option<u64> {
+fn index_of(reply: &Result<Reply, HttpError>) -> Option<u64> {
     let reply = reply
         .as_ref()
         .ok()

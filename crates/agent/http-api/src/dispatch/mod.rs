@@ -36,6 +36,15 @@ use crate::error::unknown_path;
 use crate::route::{Action, Route, UI_PATTERN};
 use crate::{Api, Call, HttpError, access, error};
 
+/// A body up to this size is compressed on the request's own thread, which takes less than a
+/// millisecond. A larger body is compressed on a separate runtime, so that it does not delay other
+/// requests.
+const GZIP_INLINE_BYTES_MAX: usize = 64 * 1024;
+
+pub const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");
+
+type PendingReply<'a> = Pending<'a, Result<Reply, HttpError>>;
+
 /// Answers a request: runs its route, hides tokens in errors, and compresses the response.
 pub fn answer<'a>(
     api: &'a Arc<Api>,
@@ -130,8 +139,7 @@ fn find_route(
             return Ok((route_index, route));
         }
     }
-    // No enabled route serves this path. For `/`, redirect to the web UI, or say that the UI is
-    // disabled. Any other path is unknown.
+    // No enabled route serves this path.
     Err(Box::new(if path == "/" {
         ui_redirect(api, call)
     } else {
@@ -242,8 +250,6 @@ fn run<'a>(
     }
 }
 
-type PendingReply<'a> = Pending<'a, Result<Reply, HttpError>>;
-
 /// Runs a handler against the servers of the datacenter `name`. `home` is this agent's own API.
 async fn run_remote(
     home: &Arc<Api>,
@@ -254,9 +260,9 @@ async fn run_remote(
 ) -> Reply {
     let api = match home.in_datacenter(name).await {
         Ok(Some(api)) => Arc::new(api),
-        // The requested datacenter does not exist. Consul's response to that differs from one
-        // endpoint to another, and Tribune must match it. So call the route's handler anyway. It
-        // checks the `dc` parameter, and produces the right error for its endpoint.
+        // The requested datacenter does not exist, and Consul's response to that differs between
+        // endpoints. So call the route's handler anyway, which produces the right error from the
+        // `dc` parameter.
         Ok(None) => return explained(home, run(home, route, action, call).await).await,
         Err(error) => return explained(home, Err(error)).await,
     };
@@ -284,7 +290,7 @@ fn apply_discovery_max_stale(api: &Api, route: &Route, call: &mut Call) {
     }
 }
 
-/// Redirects `/` to the UI.
+/// Redirects `/` to the web UI, or says that the UI is disabled.
 fn ui_redirect(api: &Api, call: &Call) -> Reply {
     if api.config.ui.enabled {
         return redirect(
@@ -300,10 +306,3 @@ fn ui_redirect(api: &Api, call: &Call) -> Reply {
 async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
     api.explain(answer).await.unwrap_or_else(Reply::from)
 }
-
-/// A body up to this size is compressed on the request's own thread, which takes less than a
-/// millisecond. A larger body is compressed on a separate runtime, so that it does not delay other
-/// requests.
-const GZIP_INLINE_BYTES_MAX: usize = 64 * 1024;
-
-pub const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");

@@ -1,5 +1,9 @@
 //! Keeps a typo in the query string from doing harm. Consul ignores parameters that it does not
 //! know, so misspelling one that limits a delete or a restore would make it affect more data.
+//!
+//! A *switch* is a boolean parameter. Consul treats one as on whenever it is present, even as in
+//! `stale=false`, and routes that exist in Consul must do the same. On routes that only Tribune
+//! has, `check` removes a switch that is set to false. It then checks the parameters of a write.
 
 use hyper::Method;
 use tribune_http_server::params::Params;
@@ -46,19 +50,15 @@ const OWN_ROUTES: [&str; 15] = [
     "/v1/operator/datacenter",
     "/v1/operator/promote/",
 ];
-/// Boolean query parameters that come from Consul's API. On an endpoint that Consul has too, they
-/// count as true whenever they are present, even as in `?stale=false`. On an endpoint that only
-/// Tribune has, they are removed from the request if their value is false.
+/// The boolean query parameters that come from Consul's API. On an endpoint that only Tribune has,
+/// they are removed from the request if their value is false.
 ///
 /// Parameters that only Tribune has, such as `all` and `force`, need not be listed, because their
 /// handlers check the value with `Params::is_on`.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
 
-/// Checks the query parameters of a request.
-///
-/// Consul treats a flag such as `stale` as on whenever it is present, even as `stale=false`. Routes
-/// that exist in Consul must keep that behaviour. On routes that only Tribune has, this function
-/// removes a flag that is set to false, so that it counts as off.
+/// Checks the query parameters of a request. On routes that only Tribune has, also removes the
+/// boolean parameters that are set to false.
 ///
 /// # Errors
 /// 400 if a write has an unsupported parameter, and ignoring it could change more data than the
@@ -70,10 +70,8 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     let is_read = call.method == Method::GET;
     let params = &mut call.params;
     let is_tribune_route = match pattern {
-        // A request to `/v1/kv/` is specific to Tribune if it is a read with a parameter that
-        // Consul lacks, such as `history`. In that case, `is_tribune_route` is true, and
-        // `stale=false` turns `stale` off. Other KV requests must behave as in Consul, where a
-        // switch such as `stale` is on whenever it is present.
+        // A KV request is specific to Tribune only if it is a read with a parameter that Consul
+        // lacks, such as `history`.
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
     };
@@ -121,9 +119,8 @@ fn known_params(
         "/kv-limits/" => &["history", "age", "bytes", "all"],
         "/kv-push/" if is_delete => &["id"],
         "/kv-push/" => &["cas", "reason", "to", "percent", "hold", "timeout"],
-        // The prefix `/v1/dry-run` has been stripped from `route`, so two endpoints appear as
-        // `/snapshot`. This arm is for `/v1/dry-run/snapshot`, which only Tribune has. The next arm
-        // is for `/v1/snapshot`.
+        // This arm is for `/v1/dry-run/snapshot`, which only Tribune has. The next arm is for
+        // `/v1/snapshot`.
         "/snapshot" if is_tribune_route => &["prefix", "only", "report"],
         "/snapshot" => &["report", "save", "standby", "above"],
         "/snapshot/acl" => &["report", "save"],
@@ -142,11 +139,8 @@ fn known_params(
 fn remove_false_switches(params: &mut Params, is_read: bool) {
     if is_read {
         for name in OWN_READS {
-            // The KV handler only tests whether these parameters are present, so remove one that is
-            // set to false, as in `history=false` or `history=0`.
-            //
-            // `history` is the only one that is purely a flag. The others (`at`, `diff` and
-            // `applied`) can take an index, so for them `0` does not mean false.
+            // The KV handler only tests whether these parameters are present. All but `history` can
+            // take an index, so for them `0` does not mean false.
             let is_index_zero = name != "history" && params.get(name) == "0";
             if !is_index_zero && params.is_off(name) {
                 params.remove(name);
