@@ -1,4 +1,8 @@
-//! Parses the parameters of `/v1/feed`, and formats and parses the ids of its events.
+//! Parses the parameters of `/v1/feed`, a stream of changes, and formats and parses its event ids.
+//!
+//! A request names its *topics* (the sets of data to stream), an optional filter, which values each
+//! event contains, and where the stream starts. A client resumes a stream by sending an event id as
+//! the start, so `start` reads what `id` writes.
 
 use tribune_ordering::Order as _;
 use tribune_state::feed::{EncodedPosition, EncodedScope, FeedTopic, Position};
@@ -85,11 +89,9 @@ fn requested_topics(call: &Call) -> Result<Vec<FeedTopic>, HttpError> {
     Ok(topics)
 }
 
-/// Checks the `topics` (the sets of data that the client wants to stream) against the
-/// `block_endpoints` setting. For example, streaming keys is refused if `/v1/kv/` is blocked.
-///
-/// Then compiles the `filter` parameter for each kind of row in `topics`. Returns `None` if there
-/// is no filter.
+/// Refuses a topic whose data the `block_endpoints` setting blocks: for example, keys if `/v1/kv/`
+/// is blocked. Compiles the `filter` parameter for each kind of row in `topics`, and returns `None`
+/// if there is no filter.
 fn check_access_and_compile_filters(
     api: &Api,
     call: &Call,
@@ -98,8 +100,8 @@ fn check_access_and_compile_filters(
     let mut filters = Filters::default();
     for topic in topics {
         // `equivalent_paths` are the ordinary endpoints that return the same data as this topic.
-        // `filter_slot` says where to store the compiled `?filter` expression, and which fields the
-        // expression may use. It is `None` if the data cannot be filtered.
+        // `filter_slot` has the place for the compiled filter and the fields that it may use,
+        // unless the topic cannot be filtered.
         let (equivalent_paths, filter_slot): (&[&str], _) = match topic {
             FeedTopic::Key(_) | FeedTopic::Prefix(_) => (&["/v1/kv/"], None),
             FeedTopic::Service(_) | FeedTopic::Services => (
@@ -168,7 +170,7 @@ fn requested_start(call: &Call) -> Result<Start, HttpError> {
 }
 
 /// Parses the name of a service. Returns `None` if it is empty.
-fn service(name: &str) -> Option<ServiceName> {
+fn service_name(name: &str) -> Option<ServiceName> {
     if name.is_empty() {
         return None;
     }
@@ -181,12 +183,10 @@ fn topic(text: &str) -> Option<FeedTopic> {
     // Leading slashes are ignored, as they are for a key in the path of `/v1/kv/`.
     let key = name.trim_start_matches('/');
     Some(match (kind, name.split_once(':')) {
-        ("service", _) => FeedTopic::Service(service(name)?),
+        ("service", _) => FeedTopic::Service(service_name(name)?),
         ("kv", _) => FeedTopic::Prefix(key.into()),
         ("key", _) if !key.is_empty() => FeedTopic::Key(key.into()),
-        ("checks", Some(("service", service_name))) => {
-            FeedTopic::ServiceChecks(service(service_name)?)
-        }
+        ("checks", Some(("service", service))) => FeedTopic::ServiceChecks(service_name(service)?),
         ("checks", Some(("node", node))) if !node.is_empty() => {
             FeedTopic::NodeChecks(NodeName::from(node).folded())
         }
@@ -236,10 +236,14 @@ pub fn id(position: Position) -> String {
 /// Parses where a stream starts: `now`, an index, or an event id. Empty and `0` mean a snapshot.
 fn start(text: &str) -> Option<Start> {
     match text {
-        "" | "0" => return Some(Start::Snapshot),
-        "now" => return Some(Start::Now),
-        _ => {}
+        "" | "0" => Some(Start::Snapshot),
+        "now" => Some(Start::Now),
+        _ => parse_position(text).map(Start::After),
     }
+}
+
+/// Parses an event id of the form `INDEX[.PLACE][-ORIGIN[-PERMISSIONS]]`.
+fn parse_position(text: &str) -> Option<Position> {
     let mut parts = text.splitn(3, '-');
     let mut index_and_place = parts.next()?.splitn(2, '.');
     let index = Index(parse_u64(index_and_place.next()?)?);
@@ -259,7 +263,7 @@ fn start(text: &str) -> Option<Start> {
         place,
         scope,
     };
-    Some(Start::After(position.into()))
+    Some(position.into())
 }
 
 #[cfg(test)]

@@ -25,11 +25,9 @@ pub struct Options {
     pub read: Read,
     /// The maximum age of a stale answer. If the local data is older, the leader answers instead.
     pub stale_max: Option<Duration>,
-    /// True if the request has the `?cached` parameter, and the agent's configuration allows
-    /// caching. The response then gets headers such as `X-Cache`.
-    ///
-    /// This does not say whether cached data may actually be used, because the client can still
-    /// forbid that with `Cache-Control`. See `read.is_cached` for that.
+    /// True if the request has `?cached` and the agent allows caching, so that the response gets
+    /// headers such as `X-Cache`. Whether cached data may be used is in `read.is_cached`, because
+    /// the client can still forbid that with `Cache-Control`.
     pub cached: bool,
 }
 
@@ -57,8 +55,7 @@ impl Options {
         let age_max = cached_age_max(&call.headers)?;
         // Even with `?cached`, the `Cache-Control` header can refuse an answer from the cache.
         let may_use_cache = cached && age_max != Some(Duration::ZERO);
-        // If the answer may come from the cache, limit its age. The `max_stale` query parameter
-        // takes precedence, and otherwise the limit from the `Cache-Control` header applies.
+        // The `max_stale` parameter takes precedence over the age limit in `Cache-Control`.
         let stale_max = if may_use_cache {
             stale_max.or(age_max)
         } else {
@@ -210,12 +207,9 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
     if revalidate {
         return Ok(Some(Duration::ZERO));
     }
-    // Return the greatest age of cached data that the client accepts. `max-age` is its limit for
-    // normal operation, and `stale-if-error` can extend that limit while the servers are failing.
-    //
-    // This agent's cache only gets old while the servers are failing, so the extension always
-    // applies, and we return the larger of the two. With `max-age=0`, the client explicitly demands
-    // fresh data, so that limit is never extended.
+    // `stale-if-error` extends `max-age` while the servers are failing. This agent's cache gets old
+    // only then, so the larger of the two applies. `max-age=0` demands fresh data, and is not
+    // extended.
     Ok(match max_age {
         None => None,
         Some(0) => Some(Duration::ZERO),

@@ -1,6 +1,10 @@
-//! Requests between agents. The caller's agent deposits a request with the leader, and announces
-//! the target node in a gossip event. That node's agent fetches the request from the leader, and
-//! deposits its answer there.
+//! Relays requests, such as "start maintenance", between agents, which have no port for calling
+//! each other:
+//!
+//! 1. In `ask`, the caller's agent leaves the request with the leader, names the target node in a
+//!    gossip event, and polls the leader for the answer.
+//! 2. In `serve`, the target's agent fetches the request, carries it out, and leaves the answer
+//!    with the leader.
 //!
 //! Invariant: the event is only a hint. An agent carries out only requests that the leader holds,
 //! for which a server has checked the caller's permission.
@@ -31,22 +35,19 @@ pub const EVENT: &str = "tribune:relay";
 pub const DRAIN_NAME: &str = "Drain";
 pub const DRAIN_NOTES: &str = "Load balancers prefer other instances.";
 
-/// How long to wait for a response after relaying a request to the agent of another node. That
-/// agent learns of the request by gossip, which takes a few seconds in a cluster of 10,000 nodes.
+/// How long to wait for the answer of another node's agent. That agent learns of the request by
+/// gossip, which takes a few seconds in a cluster of 10,000 nodes.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// After relaying a request to another agent through the leader, this agent polls the leader for
-/// the answer at this interval.
+/// How often the leader is polled for the answer to a relayed request.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// To send a request to another agent, this agent leaves the request with the leader, and tells the
-/// other agent by a gossip event to fetch it. Gossip events can get lost, so this agent repeats the
-/// event at this interval until it has the answer.
+/// How often the gossip event that announces an unanswered request is repeated, because gossip
+/// events can get lost.
 const EVENT_INTERVAL: Duration = Duration::from_secs(3);
 /// The TTL of the check that drains a service instance. The check is in the warning state, which
 /// makes load balancers prefer other instances. The TTL is so long that it never expires.
 const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// Sends a request to the agent of another node, and waits for its answer. The two agents do not
-/// connect directly: the leader passes on both the request and the answer.
+/// Sends a request through the leader to the agent of another node, and waits for its answer.
 ///
 /// # Errors
 /// If the leader cannot be reached or refuses the request, returns that error. Returns 504 if the
@@ -72,10 +73,8 @@ pub async fn ask(
     let polling = async {
         let mut next_event_at = Instant::now();
         loop {
-            // The first `Relay::Ask` leaves our request with the leader, from where the target
-            // agent fetches it. That agent later gives its answer to the leader, which cannot
-            // connect to us. So we keep sending the same `Relay::Ask` until the leader replies with
-            // the answer.
+            // The first `Relay::Ask` leaves the request with the leader. The leader cannot connect
+            // to this agent, so the same message is repeated until the reply has the answer.
             let outcome = signal(api, Relay::Ask(request.clone()), caller.clone()).await?;
             if let SignalOutcome::Relayed(Some(answer)) = outcome {
                 return Ok(answer);
@@ -124,11 +123,8 @@ pub async fn serve(current: impl Fn() -> Arc<Api>) {
     }
 }
 
-/// Carries out the requests that other agents have made for this node, such as "start maintenance".
-///
-/// Agents have no port for calling each other, so the sender stores its request on the leader. This
-/// function fetches the stored requests, and sends each result back to the leader, where the sender
-/// collects it.
+/// Fetches the requests for this node from the leader, carries them out, and leaves each answer
+/// with the leader.
 async fn answer_all(api: &Api) -> Result<(), ClusterError> {
     let token = || api.security.access.agent_token();
     let fetch = Relay::Fetch(api.config.node.name.as_str().into());
@@ -204,10 +200,9 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
         NodeWork::LoadBalancers if !is_for_node => return json(&proxy_status(api, id)),
         NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
         NodeWork::Maintain { enable, reason } => {
-            // Maintenance mode adds a health check, and the agent needs an ACL token to write that
-            // check to the catalog. For the whole node, use the agent's own token. For a service
-            // instance, pass `Anonymous`, which makes the agent use the token with which the
-            // instance was registered.
+            // Maintenance adds a check, and writing that to the catalog needs an ACL token. For an
+            // instance, `Anonymous` makes the agent use the token with which the instance was
+            // registered.
             let (service, token) = if is_for_node {
                 (None, api.security.access.agent_token())
             } else {

@@ -1,5 +1,9 @@
-//! Tracks which mesh proxies report their traffic. An idle proxy looks the same as a "silent" one,
-//! which never reports, so each agent lists its silent proxies in a gossip tag.
+//! Tracks which mesh proxies report their traffic statistics to their agent. An idle proxy looks
+//! the same as a *silent* one, which never reports, so each agent lists its silent proxies in a
+//! gossip tag.
+//!
+//! `announce_silent_proxies` keeps this agent's tag up to date. `Announcements` reads the tags of
+//! all agents, and tells whether given proxies report.
 //!
 //! Invariant: a proxy counts as reporting only if its agent has said so.
 
@@ -18,14 +22,11 @@ use tribune_state::catalog::{CheckRow, CheckStatus, Instance, SERF_HEALTH};
 
 use crate::Api;
 
-/// Each agent announces in a gossip tag which of its mesh proxies do not report their traffic. It
-/// updates the tag at most this often, so that a burst of changes causes only one message.
+/// The shortest time between two updates of the gossip tag that lists silent proxies, so that a
+/// burst of changes causes only one message.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
-/// Mesh proxies normally send traffic statistics to their agent. Each agent uses a gossip tag to
-/// list its proxies that send none, so that other agents do not mistake them for idle proxies.
-///
-/// The tag lists at most this many proxies, because all tags of an agent share 512 bytes. If there
-/// are more, all of the agent's proxies are treated as sending no statistics.
+/// The most proxies that the gossip tag lists, because all tags of an agent share 512 bytes. If
+/// more are silent, all of the agent's proxies count as silent.
 const LISTED_PROXIES_MAX: usize = 12;
 
 /// The running mesh proxies of one agent from which that agent gets no traffic statistics. Only
@@ -34,8 +35,8 @@ const LISTED_PROXIES_MAX: usize = 12;
 #[derive(Debug, PartialEq, Eq)]
 enum SilentProxies {
     All,
-    /// The proxies in this set send no traffic statistics, and all other proxies of the agent do.
-    /// The set must fit into a small gossip tag, so it holds a 16-bit hash of each proxy's id.
+    /// Only these proxies are silent. Each is a 16-bit digest of its id, so that the set fits into
+    /// a gossip tag.
     Listed(SortedSet<u16>),
 }
 
@@ -89,9 +90,8 @@ impl SilentProxies {
         }
     }
 
-    /// Parses the gossip tag that lists an agent's proxies that do not report their traffic. The
-    /// tag is either `none` or a list of hashed proxy ids. Any other value, such as `all`, means
-    /// that none of the agent's proxies report.
+    /// Parses an agent's gossip tag, which is `none` or a list of digests of proxy ids. Any other
+    /// value, such as `all`, means that all of the agent's proxies are silent.
     fn of_tag(tag: &str) -> SilentProxies {
         let listed = tag.split(',').filter(|word| *word != "none");
         let digests: Result<_, _> = listed.map(|word| u16::from_str_radix(word, 16)).collect();
@@ -108,11 +108,9 @@ impl SilentProxies {
     }
 }
 
-/// The id of a node, used as a salt for hashing the ids of its mesh proxies.
-///
-/// Each agent gossips a list of its proxies that send no traffic statistics, as short hashes to
-/// save space. Two proxy ids can have the same short hash. The salt keeps such a collision from
-/// repeating on every node that runs those two proxies.
+/// The id of a node, used as a salt for the digests of its proxies' ids. Two ids can have the same
+/// short digest, and the salt keeps that collision from repeating on every node that runs both
+/// proxies.
 struct NodeId(String);
 
 impl NodeId {
@@ -157,10 +155,7 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
         if !is_in_pool {
             return;
         }
-        // This loop regularly checks which of this agent's mesh proxies send no traffic statistics,
-        // and publishes the result in a gossip tag. `tag` is `None` only if the agent has no
-        // proxies at all. In that case, skip the regular checks, and sleep until the agent's
-        // registered services change.
+        // An agent without proxies has nothing to poll, so wait until its services change.
         let has_proxies = tag.is_some();
         if !has_proxies && changes.changed().await.is_err() {
             return;
@@ -169,15 +164,13 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     }
 }
 
-/// Mesh proxies normally send traffic statistics to their agent, and each agent announces by gossip
-/// which of its proxies send none. This holds those announcements for one datacenter. The key is
-/// the agent's node name in lower case.
+/// The silent proxies that the agents of one datacenter have announced, by the agent's node name in
+/// lower case.
 pub struct Announcements(HashMap<String, (NodeId, SilentProxies)>);
 
 impl Announcements {
-    /// Reads from each agent's gossip tag which of its mesh proxies do not report their traffic.
-    /// The result is empty if the request is addressed to another datacenter, whose agents are not
-    /// in this agent's gossip pool.
+    /// Reads each agent's silent proxies from its gossip tag. The result is empty for a request to
+    /// another datacenter, whose agents are not in this agent's gossip pool.
     pub fn read(api: &Api) -> Announcements {
         let mut by_node = HashMap::new();
         for member in api.membership.agents() {
@@ -229,12 +222,9 @@ impl Announcements {
     }
 }
 
-/// Combines the results for two groups of proxies. Each result says whether all, some or none of
-/// the group's proxies report their traffic, and is `None` if that is unknown.
-///
-/// If the two results are equal, returns that result. Otherwise returns `Reporting::Partial`. That
-/// includes the case in which one group is unknown, because we then cannot claim "all" or "none"
-/// for both groups together.
+/// Combines how two groups of proxies report their traffic, where `None` means unknown. Groups that
+/// differ give `Reporting::Partial`, even if one is unknown, because neither "all" nor "none" can
+/// then be claimed.
 fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reporting> {
     if one == other {
         one

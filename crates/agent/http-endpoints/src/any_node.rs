@@ -39,9 +39,8 @@ pub async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node = call.name_or(messages::MISSING_NODE_NAME).ok();
-    // Deregistering can end sessions of the node, and ending a session can delete the KV keys that
-    // it has locked. The audit log must list those keys. So note the index of the session table
-    // first, and ask afterwards which keys have been deleted since.
+    // Deregistering can end sessions of the node, which can delete the KV keys that they have
+    // locked. Track those keys for the audit log.
     let cause = || node.map(|node| EndCause::Nodes(vec![node.into()]));
     let ending_sessions = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
     let reply = run(&api, &call, NodeWork::Deregister).await;
@@ -105,10 +104,8 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
 
     let RelayedAnswer { status, body } = answer;
     match StatusCode::from_u16(status) {
-        // The agent of the target node has made the requested change, such as starting maintenance,
-        // in its local state. It normally copies its local state to the catalog, but that fails if
-        // its ACL tokens have expired. So also write the change to the catalog from here, with the
-        // caller's token.
+        // The target's agent has changed its local state, but cannot copy that to the catalog if
+        // its ACL tokens have expired. So also write the change from here, with the caller's token.
         Ok(StatusCode::OK) if request.work.is_write() => apply_in_catalog(api, call, request).await,
         Ok(StatusCode::OK) => Ok(Reply::bytes(StatusCode::OK, TYPE_JSON, body.into())),
         Ok(status) if status.is_client_error() => Err(HttpError::new(status, body)),
@@ -129,20 +126,8 @@ async fn build_request(
     let needs_id = matches!(work, NodeWork::Drain { .. } | NodeWork::Deregister);
     call.notes.name("node", name.as_str());
 
-    // Check permissions before the lookup. A denial tells the caller which permission is missing,
-    // whereas a row that the token may not read would just appear not to exist.
-    let access = if work.is_write() {
-        Access::Write
-    } else {
-        Access::Read
-    };
     let targets_service = needs_id || id.is_some();
-    if targets_service && !permissions.allows_any(Resource::Service, access) {
-        return Err(permissions
-            .denial(Resource::Service.need(access, ""))
-            .into());
-    }
-    permissions.require(Resource::Node.read(&name))?;
+    authorize_lookup(permissions, &work, &name, targets_service)?;
     if needs_id && id.is_none() {
         return Err(HttpError::bad("the parameter service-id is missing"));
     }
@@ -175,6 +160,28 @@ async fn build_request(
         instance,
         work,
     })
+}
+
+/// Checks the caller's permissions before a node or instance is looked up. A denial names the
+/// missing permission, whereas a row that the token may not read would just appear not to exist.
+fn authorize_lookup(
+    permissions: &Permissions,
+    work: &NodeWork,
+    node: &NodeName,
+    targets_service: bool,
+) -> Result<(), HttpError> {
+    let access = if work.is_write() {
+        Access::Write
+    } else {
+        Access::Read
+    };
+    if targets_service && !permissions.allows_any(Resource::Service, access) {
+        return Err(permissions
+            .denial(Resource::Service.need(access, ""))
+            .into());
+    }
+    permissions.require(Resource::Node.read(node))?;
+    Ok(())
 }
 
 /// Applies `request`, such as starting maintenance or deregistering an instance, directly to the
@@ -244,9 +251,8 @@ enum CatalogEdit {
 }
 
 impl CatalogEdit {
-    /// Translates a request for a node's agent (`work`) into an equivalent edit of the catalog.
-    /// This is for nodes that have no agent. Returns `None` if the request cannot be carried out
-    /// without one.
+    /// Translates a request for a node's agent into the equivalent edit of the catalog. Returns
+    /// `None` if only an agent can carry out the request.
     fn of(work: &NodeWork, service_id: Option<ServiceId>) -> Option<CatalogEdit> {
         let (check, enable) = match (work, service_id) {
             (NodeWork::Maintain { enable, reason }, id) => (maintenance_row(id, reason), *enable),

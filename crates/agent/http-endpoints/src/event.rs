@@ -116,25 +116,29 @@ fn encode_for_gossip(event: &UserEvent) -> Result<Vec<u8>, HttpError> {
     Ok(encoded)
 }
 
+fn too_long(bytes: usize) -> String {
+    format!(
+        "the event has {bytes} bytes with its name and filters, but the limit is {EVENT_BYTES_MAX}"
+    )
+}
+
 /// Asks a server whether the caller may fire an event, if any server has ACLs enabled.
 ///
 /// An event does not pass through a server, yet it can start programs on other nodes. This agent's
 /// own ACL settings and cached permissions are therefore not enough to authorize it.
 async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    // The caller wants to fire a user event. Skip the ACL check only if no server in the gossip
-    // pool has ACLs enabled. During a migration from Consul, the pool also contains Consul's
-    // servers, and those count as well. Consul's agents act on a user event without checking who
-    // sent it, so the permission must be checked here.
-    let is_any_server = |member: &&tribune_gossip::Member| {
+    // During a migration, Consul's servers count too: Consul's agents act on a user event without
+    // checking who sent it, so the permission must be checked here.
+    let is_tribune_or_consul_server = |member: &&tribune_gossip::Member| {
         is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
-    if !api
+    let is_acl_enabled = api
         .membership
         .agents()
         .iter()
-        .filter(is_any_server)
-        .any(has_acl)
-    {
+        .filter(is_tribune_or_consul_server)
+        .any(has_acl);
+    if !is_acl_enabled {
         return Ok(());
     }
     let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {
@@ -147,12 +151,6 @@ async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result
         permissions.require(Resource::Event.write(name))?;
     }
     Ok(())
-}
-
-fn too_long(bytes: usize) -> String {
-    format!(
-        "the event has {bytes} bytes with its name and filters, but the limit is {EVENT_BYTES_MAX}"
-    )
 }
 
 /// Receives gossip events until shutdown. Acts on the internal ones, and remembers the user events
@@ -173,28 +171,22 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             }
             Err(RecvError::Closed) => return,
         };
-        // A user can fire an event with the same name as one of Tribune's internal events. The
-        // payload tells them apart. Tribune always encodes a user's event as a JSON object, whereas
-        // the payload of an internal event is empty or a plain name.
+        // The payload of an internal event is empty or a plain name. A user's event of the same
+        // name has a JSON object.
         let is_empty = event.payload.is_empty();
         let is_json = event.payload.starts_with(b"{");
         let is_restore = event.name == resync::EVENT && is_empty;
         let is_new_leader = event.name == NEW_LEADER_EVENT && !is_json;
         if is_restore || is_new_leader {
-            // The cluster has restored a snapshot, or has elected a new leader. A restore may have
-            // rolled back this agent's registrations in the catalog, and a registration may have
-            // failed while there was no leader. So send the registrations to the catalog again.
+            // A restore may have rolled back this agent's registrations, and a registration may
+            // have failed while there was no leader. So send them to the catalog again.
             resync::begin(&api.membership.lan, api.local.clone());
         } else if event.name == REPORT_EVENT && is_empty {
-            // A server is about to restore a snapshot, which replaces the ACL tokens. It asks all
-            // agents which tokens they use, so that it can keep those and does not lock the agents
-            // out. Wake the task that sends this agent's answer.
+            // A server that is about to restore a snapshot asks which ACL tokens the agents use, so
+            // that it can keep those and does not lock the agents out.
             api.security.access.report_request.notify_one();
         } else if event.name == relay::EVENT && !is_json {
-            // Another agent wants some node to carry out a request, such as "start maintenance". It
-            // has stored the request on the leader, and this gossip event carries the name of the
-            // target node. If that is this node, wake the task that fetches the request from the
-            // leader.
+            // The leader holds a request, such as "start maintenance", for the node in the payload.
             let own_name = api.config.node.name.as_bytes();
             if event.payload.eq_ignore_ascii_case(own_name) {
                 api.relays.has_request.notify_one();
@@ -374,9 +366,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (events, is_filtered) = loop {
         changes.mark_unchanged();
         let permissions = access::permissions(&api, &call.caller).await?;
-        // The agent counts which permissions each ACL token uses, so that operators can derive a
-        // policy from the counts. Record that this token has read the events called `name`. If
-        // `name` is empty, the request lists all events, so record a read of every event name.
+        // Operators derive policies from the permissions that each token has used, so count this
+        // read. Without a `name`, it is a read of all events.
         let used_permission = if name.is_empty() {
             Resource::Event.read(name).and_below()
         } else {

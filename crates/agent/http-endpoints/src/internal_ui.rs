@@ -39,13 +39,22 @@ const INSTANCES: ReadSpec = ReadSpec {
     near: false,
 };
 
-/// A query result caches the JSON that was built from it, with a numbered slot for each form of
-/// response. This file has two forms: a JSON list, which uses this slot, and a single JSON object,
-/// which uses `OBJECT_SLOT`.
+/// The slot in which a query result caches its JSON when that is a list.
 const LIST_SLOT: usize = 0;
-/// A query result caches its JSON encodings in numbered slots. This is the slot for the JSON that
-/// shows one node as an object, rather than a list of nodes.
+/// The slot in which a query result caches its JSON when that is one node as an object.
 const OBJECT_SLOT: usize = 1;
+
+/// The key of the agent's version in a node's metadata.
+const META_VERSION: &str = "consul-version";
+
+/// The metadata key that tells which external system registered an instance.
+const EXTERNAL_SOURCE: &str = "external-source";
+
+const MODE_TRANSPARENT: &str = "transparent";
+
+/// How long a catalog overview is cached. As in Consul, the first overview is computed only after
+/// one such period has passed.
+const OVERVIEW_PERIOD: Duration = Duration::from_secs(60);
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Read::begin(&api, &call, query::node_infos(), NODES)?.without_mode();
@@ -101,20 +110,12 @@ fn to_wire_node(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
     }
 }
 
-/// The key of the agent's version in a node's metadata.
-const META_VERSION: &str = "consul-version";
-
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Read::begin(&api, &call, query::all_instances(), INSTANCES)?.without_mode();
     let datacenter = api.config.node.datacenter.clone();
     read.one(LIST_SLOT, |found| summaries(found, &datacenter))
         .await
 }
-
-/// The metadata key that tells which external system registered an instance.
-const EXTERNAL_SOURCE: &str = "external-source";
-
-const MODE_TRANSPARENT: &str = "transparent";
 
 /// Summarizes each service, sorted by name. The check counts include the service's proxies.
 ///
@@ -137,7 +138,7 @@ pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSumma
     let summarize = |(name, instances): (&str, Vec<&Instance>)| wire::ServiceSummary {
         name: name.to_owned(),
         datacenter: datacenter.to_owned(),
-        ..summary(
+        ..summarize_service(
             &instances,
             &proxies_by_destination.remove(name).unwrap_or_default(),
         )
@@ -155,7 +156,7 @@ fn none_if_empty(list: Vec<String>) -> Option<Vec<String>> {
 
 /// Summarizes one service from its instances and their proxies. The fields `name` and `datacenter`
 /// are left empty, because the caller already knows them and fills them in.
-fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
+fn summarize_service(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
     let services = || instances.iter().map(|instance| &instance.service);
     let tags = services()
         .filter_map(|service| service.tags.as_deref())
@@ -192,10 +193,6 @@ fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSumma
         ..wire::ServiceSummary::default()
     }
 }
-
-/// How long a catalog overview is cached. As in Consul, the first overview is computed only after
-/// one such period has passed.
-const OVERVIEW_PERIOD: Duration = Duration::from_secs(60);
 
 pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;

@@ -36,17 +36,15 @@ const SEARCH_BYTES_MAX: usize = 1024;
 /// repeated queries compare equal and can share an answer.
 const TIME_STEP_S: u32 = 60;
 
-/// A query result can cache several JSON representations of itself, numbered from 0. A list needs
-/// only one.
+/// The slot in which a query result caches its JSON. A list needs only one.
 const ONLY_VIEW: usize = 0;
 
 /// Lists the services. With the parameter `fold`, each sidecar is shown as part of its service.
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.params.has("fold") {
         match page(&api, &call, List::FoldedServices).await {
-            // `FoldedServices` lists each sidecar as part of the service that it belongs to. A
-            // server that runs an older version of Tribune does not know that query. Fall back to
-            // the plain list, which shows sidecars as separate services.
+            // An older server does not know this query. Fall back to the plain list, which shows
+            // sidecars as separate services.
             Err(error) if error.is_unknown_request() => {}
             reply => return reply,
         }
@@ -79,9 +77,9 @@ pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/health/service/")?;
     options::own_datacenter(&call.params, &api.config)?;
-    // Validate the caller's token, which also refreshes its cached permissions. This endpoint is
-    // meant to work during an outage. So if validation fails only because no server is reachable,
-    // still return any services that were cached with the same token.
+    // Validate the caller's token, which also refreshes its cached permissions. If that fails only
+    // because no server is reachable, still return the services that were cached with the same
+    // token.
     let has_leader = api.cluster.contact().known_leader;
     let consistency = if has_leader {
         Consistency::Default
@@ -107,7 +105,7 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     access::refuse_blocked(api, equivalent_route(&list))?;
 
     let options = Options::parse(call, &api.config)?;
-    let list_query = parse(call, list)?;
+    let list_query = parse_query(call, list)?;
     // A blocking query waits here until the listed data (such as the nodes or the keys) changes.
     // Waiting on the index alone is cheap, and the list is computed afterwards.
     let table_index = api
@@ -124,12 +122,10 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     let mut cached_page = slot.lock().await;
     let seen_index = options.read.wait.map_or(Index(0), |wait| wait.index);
     let (current_at, listed) = match cached_page.take() {
-        // The cached list is still up to date, because the data has not changed since it was
-        // computed.
+        // The data has not changed since the cached page was computed.
         Some((_, listed)) if index_of(&listed) >= *table_index => (Instant::now(), listed),
-        // The data has changed since the list was cached, but the list was still current less than
-        // `SHARED_TIME` ago. Reuse it, to avoid computing it again for every change. The exception
-        // is a blocking query whose client already has this version of the list.
+        // The cached page was current less than `SHARED_TIME` ago. Reuse it, to avoid computing it
+        // for every change, unless the client of a blocking query already has it.
         Some((current_at, listed))
             if current_at.elapsed() < SHARED_TIME && index_of(&listed) > seen_index =>
         {
@@ -183,8 +179,7 @@ fn encode_page(listed: &Rows<Listed>, layout: Layout) -> Reply {
     }
 }
 
-/// One entry in the response of `/v1/list/services?fold`. With `?fold`, sidecar proxies are shown
-/// as part of the service that they belong to. `sidecars` counts this service's sidecars by health
+/// One entry of `/v1/list/services?fold`: a service, with its sidecar proxies counted by health
 /// status.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -207,7 +202,7 @@ fn with_sidecars(page: &Page<(ListedService, HealthCounts)>) -> Page<FoldedServi
     }
 }
 
-fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
+fn parse_query(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     let params = &call.params;
     let given = |name| params.find(name).filter(|text| !text.is_empty());
     // `filter_model` defines the fields that `?filter` may use. `List::Keys` and `List::Folder` do

@@ -48,9 +48,8 @@ const SECTIONS: [&str; 14] = [
     "queries",
     "services",
 ];
-/// The start page includes a summary of the catalog for browsers without JavaScript. This is the
-/// time limit for building that summary. It is short, because the UI must open even if no server
-/// answers.
+/// The time limit for building the start page's catalog summary for browsers without JavaScript. It
+/// is short, because the UI must open even if no server answers.
 const NO_SCRIPT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The Content-Security-Policy, which lets the UI load and call nothing but this agent.
@@ -139,12 +138,8 @@ async fn index_page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
 
     let is_start_page = call.rest.is_empty();
     let no_script_html = if is_start_page {
-        match tokio::time::timeout(
-            NO_SCRIPT_TIME_MAX,
-            no_script_page::content(api, &call.caller),
-        )
-        .await
-        {
+        let summary = no_script_page::content(api, &call.caller);
+        match tokio::time::timeout(NO_SCRIPT_TIME_MAX, summary).await {
             Ok(Ok(html)) => html,
             // Only a caller that sent its own token gets the error. A browser sends none, and needs
             // the page in order to log in.
@@ -152,16 +147,16 @@ async fn index_page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
                 return Err(error);
             }
             Ok(Err(error)) => format!("<p>{}</p>", escape(&error.text)),
-            Err(_) => "<p>No server answers this agent.</p>".to_owned(),
+            Err(_timed_out) => "<p>No server answers this agent.</p>".to_owned(),
         }
     } else {
         format!("<p>This page needs scripts. <a href=\"{base}\">See what fails</a>.</p>")
     };
 
-    // A placeholder has the form `%%name%%`, so every second part is a name. All placeholders are
-    // replaced in one pass, so that inserted data is never mistaken for one.
+    // All placeholders are replaced in one pass, so that inserted data is never mistaken for one.
     let mut html = String::new();
     for (position, part) in String::from_utf8_lossy(&template).split("%%").enumerate() {
+        // A placeholder has the form `%%name%%`, so every second part is a name.
         let is_placeholder = position % 2 == 1;
         match part {
             "base" => html.push_str(base),

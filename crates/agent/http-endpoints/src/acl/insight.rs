@@ -110,13 +110,9 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 #[derive(PartialEq, Eq, Hash)]
 enum RelevantGrant<'a> {
     Whole(&'a Grant),
-    /// Tokens that have the service identities `web` and `api` get the same answer to the question
-    /// "may this token write the service `db`?", because neither identity names `db`. This variant
-    /// stores such an identity without its name, so that the tokens compare as equal and only one
-    /// of them has to be checked.
-    ///
-    /// Node identities and templated policies are stored in the same way if their name does not
-    /// affect the answer.
+    /// An identity or templated policy whose name does not affect the answer. For example, the
+    /// service identities `web` and `api` get the same answer to "may this token write the service
+    /// `db`?", so they compare as equal.
     WithoutName {
         template: &'a str,
         datacenters: &'a [String],
@@ -141,12 +137,8 @@ impl<'a> RelevantGrant<'a> {
 /// defaults to the anonymous token.
 pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let rules = rules_of(
-        &api,
-        &call.caller,
-        call.params.find("accessor").unwrap_or(ANONYMOUS_ID),
-    )
-    .await?;
+    let accessor = call.params.find("accessor").unwrap_or(ANONYMOUS_ID);
+    let rules = rules_of(&api, &call.caller, accessor).await?;
     // Wait for the agents' next periodic report, so that the counts include all requests so far.
     tokio::time::sleep(REPORT_INTERVAL * 3 / 2).await;
     let outcome = api
@@ -163,12 +155,8 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter()
             .flat_map(|report| report.uses.iter().map(move |used| (report, used)))
     };
-    // Collect the ACL rules that the token has needed, from the usage records that the agents have
-    // reported.
-    //
-    // The records of the anonymous token also include one kind with a client address, which lists
-    // who sends requests without a token. Skip those records, because their rule was only guessed
-    // from the URL.
+    // Skip the records with a client address. They list who sends requests without a token, and
+    // their rule was only guessed from the URL.
     let mut used_rules: Vec<_> = all_uses()
         .filter(|(_, used)| used.client.is_none())
         .map(|(_, used)| used.rule.clone())
@@ -194,9 +182,9 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&usage, api.layout(&call.params)))
 }
 
-/// Describes how complete the statistics on ACL usage are. The result says since when all agents
-/// have been counting the use of tokens, which agents sent no counts, and which agents lack a valid
-/// token for themselves or for a service or check.
+/// Returns a `Usage` with only the fields that say how complete the counts are: since when all
+/// agents have been counting, which agents sent no counts, and which lack a valid token for
+/// themselves or for a service or check.
 fn agent_coverage(api: &Api, reports: &[UsageReport]) -> Usage {
     let since_ms = reports.iter().map(|report| report.since_ms).max();
     let mut usage = Usage {

@@ -50,8 +50,7 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         sent.bootstrap_secret
     };
-    // As in Consul, the response has the new token's secret in the field `ID`, as well as in
-    // `SecretID`. Convert the secret for `ID` here, because it is moved into the command below.
+    // As in Consul, the response has the secret in the field `ID` as well as in `SecretID`.
     let secret_json = json!(secret);
     // If an operator has put a reset file on this server, apply it now to allow a new bootstrap.
     token_tasks::allow_bootstrap(&api.config, &*api.cluster).await;
@@ -99,14 +98,6 @@ pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     } else {
         "policies"
     };
-    let time = |unix_ms| {
-        let has_happened = unix_ms != 0;
-        if has_happened {
-            json!(GoTime::from_unix_ms(unix_ms))
-        } else {
-            json!(ZERO_TIME)
-        }
-    };
     let answer = json!({
         "Enabled": is_enabled,
         "Running": status.is_running(),
@@ -115,11 +106,20 @@ pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         "ReplicatedIndex": status.policy_index,
         "ReplicatedRoleIndex": status.role_index,
         "ReplicatedTokenIndex": status.token_index,
-        "LastSuccess": time(status.last_success_ms),
-        "LastError": time(status.last_error_ms),
+        "LastSuccess": time_json(status.last_success_ms),
+        "LastError": time_json(status.last_error_ms),
         "LastErrorMessage": status.error,
     });
     Ok(Reply::json(&answer, api.layout(&call.params)))
+}
+
+/// Converts a Unix time in milliseconds to JSON. 0 means "not yet", and becomes Go's zero time.
+fn time_json(unix_ms: u64) -> Value {
+    if unix_ms == 0 {
+        json!(ZERO_TIME)
+    } else {
+        json!(GoTime::from_unix_ms(unix_ms))
+    }
 }
 
 /// Replaces one of this agent's own tokens. The path names which one.
@@ -142,9 +142,8 @@ async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome
         Outcome::Refused(refusal @ Refusal::Bootstrapped(_)) => {
             Err(HttpError::new(StatusCode::FORBIDDEN, refusal.to_string()))
         }
-        // `Refusal::Level` means that the cluster has not yet enabled the data format that this
-        // command needs. If there is no leader, report that instead, because enabling a format
-        // requires one.
+        // The cluster has not yet enabled the data format that this command needs. Enabling a
+        // format requires a leader, so report a missing leader first.
         Outcome::Refused(Refusal::Level { .. }) if !api.cluster.contact().known_leader => {
             Err(ClusterError::NoLeader.into())
         }

@@ -23,6 +23,15 @@ use super::{BODY_BYTES_MAX, find, id_of, not_found, propose, rows, written};
 pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let mut row = decode_row(call.body, kind).await?;
+    prepare_new_row(&mut row, kind)?;
+    let command = AclCommand::Create(validate(&api, &call.caller, row).await?);
+    let outcome = propose(&api, command, write).await?;
+    Ok(audited_reply(&api, &call.notes, &call.params, outcome))
+}
+
+/// Refuses the fields that a client may not set in a new row. Generates the row's id and a token's
+/// secret if they are missing.
+fn prepare_new_row(row: &mut AclRow, kind: AclKind) -> Result<(), HttpError> {
     match &mut row.details {
         Details::Token(token) if !token.method.is_empty() => {
             return Err(HttpError::internal(
@@ -30,20 +39,16 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
             ));
         }
         Details::Token(token) if token.secret.is_empty() => token.secret = new_id().as_str().into(),
-        // The client may choose the id of a token or an auth method, but not of the other kinds.
-        Details::Token(_) | Details::Method(_) => {}
-        _ if row.id.is_empty() => {}
-        _ => {
-            let message = format!("Cannot specify the ID when creating a new {}", kind.noun());
-            return Err(HttpError::bad(message));
-        }
+        _ => {}
     }
+    let may_choose_id = matches!(row.details, Details::Token(_) | Details::Method(_));
     if row.id.is_empty() {
         row.id = new_id();
+    } else if !may_choose_id {
+        let message = format!("Cannot specify the ID when creating a new {}", kind.noun());
+        return Err(HttpError::bad(message));
     }
-    let command = AclCommand::Create(validate(&api, &call.caller, row).await?);
-    let outcome = propose(&api, command, write).await?;
-    Ok(audited_reply(&api, &call.notes, &call.params, outcome))
+    Ok(())
 }
 
 /// Handles a `PUT` by the rest of its path: `ID` updates a row, `ID/clone` clones a token, and an
@@ -102,9 +107,8 @@ async fn clone_token(api: &Api, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let mut id = id_of(&call, kind)?;
-    // Some clients identify the token to delete by its secret instead of its accessor id. If no
-    // token has the accessor id `id`, try `id` as a secret: authenticate with it, and ask which
-    // token it belongs to.
+    // Some clients identify the token to delete by its secret. If `id` is not an accessor id,
+    // authenticate with it, and ask which token it belongs to.
     if kind == AclKind::Token
         && matches!(find(&api, &call.caller, kind, &id).await, Ok(None))
         && let Ok(tokens_with_secret) = rows(&api, &id.as_str().into(), AclQuery::OwnToken).await

@@ -20,6 +20,15 @@ use tribune_state::{Command, Outcome, query};
 
 use crate::operator;
 
+/// How long `force-leave` keeps asking the leader to remove a server. The leader refuses until it
+/// has heard nothing from that server for three seconds. This limit is a little longer, so that a
+/// server that has only just stopped can be removed.
+const STOP_NOTICED_TIME_MAX: Duration = Duration::from_secs(4);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The default ports of gossip.
+const SERF_PORT: u16 = 8301;
+const SERF_WAN_PORT: u16 = 8302;
+
 /// Leaves the cluster and the gossip pool, and stops the agent after the answer is sent.
 pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     // Leave in a separate task, which continues if the client disconnects. An agent must not keep
@@ -58,9 +67,8 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
     let is_wan = call.params.has("wan");
     let port = if is_wan { SERF_WAN_PORT } else { SERF_PORT };
-    // Resolving the host name blocks a thread, possibly for long. Do it on the separate runtime for
-    // slow work. The main runtime needs its threads for blocking work to save service registrations
-    // to disk, and a slow DNS server must not hold those up.
+    // Resolving the host name can block a thread for long. The main runtime needs its blocking
+    // threads to save service registrations, so use the runtime for slow work.
     let reached = api
         .long_work
         .run(async move { reach(&name, port).await })
@@ -83,10 +91,6 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Handles `force-leave`, which removes a failed agent from the gossip pool and, if it is a server,
 /// from the Raft cluster. An agent that is still running stays.
-///
-/// This agent's gossip pool may not know the node, for example because the node failed before this
-/// agent started. The node is then removed directly from the catalog, if its `serfHealth` check
-/// there is critical.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt; Consul 2.1 documentation,
 /// "Agent HTTP API".
@@ -158,12 +162,9 @@ async fn is_failed_in_catalog(api: &Api, call: &Call, name: &str) -> bool {
     })
 }
 
-/// Asks the leader to remove a server from the Raft cluster. The leader refuses while it believes
-/// that the server is running. It needs a moment to notice that a server has stopped, so this
-/// retries for a few seconds.
-///
-/// If the leader still refuses, the server really is running. `force-leave` is meant to leave a
-/// running server in place, so this returns `Ok` in that case too.
+/// Asks the leader to remove a server from the Raft cluster, and retries until the leader has had
+/// time to notice that the server has stopped. If the leader still refuses, the server is running
+/// and is meant to stay, so this returns `Ok` too.
 async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
     let Some(raft_id) = raft_id(&*lookup::system(api).await?, name) else {
         return Ok(());
@@ -212,12 +213,3 @@ fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
         .find(|row| row.name.as_str() == name)
         .map(|row| row.raft_id)
 }
-
-/// How long `force-leave` keeps asking the leader to remove a server. The leader refuses until it
-/// has heard nothing from that server for three seconds. This limit is a little longer, so that a
-/// server that has only just stopped can be removed.
-const STOP_NOTICED_TIME_MAX: Duration = Duration::from_secs(4);
-const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The default ports of gossip.
-const SERF_PORT: u16 = 8301;
-const SERF_WAN_PORT: u16 = 8302;

@@ -227,16 +227,6 @@ fn reformatted(config: &RuntimeConfig) -> Overrides {
             .collect()
     };
     let raw = |key: &str| config.settings.get::<Value>(key);
-    let cipher_suites = |block: &str| -> Value {
-        let key = format!("tls.{block}.tls_cipher_suites");
-        let configured = setting(&config.settings, &key).unwrap_or_default();
-        let names = configured
-            .as_str()
-            .unwrap_or_default()
-            .split(',')
-            .map(str::trim);
-        names.filter(|name| !name.is_empty()).collect()
-    };
     // Consul shows this mode as a number, in which 0 means disabled.
     let request_limits_mode = match raw("limits.request_limits.mode").as_str() {
         Some("permissive") => 1,
@@ -255,11 +245,11 @@ fn reformatted(config: &RuntimeConfig) -> Overrides {
         ("/RequestLimitsMode", request_limits_mode.into()),
         ("/Services", redacted(&services)),
         ("/TLS/Domain", config.dns.domain.as_str().into()),
-        ("/TLS/GRPC/CipherSuites", cipher_suites("grpc")),
-        ("/TLS/HTTPS/CipherSuites", cipher_suites("https")),
+        ("/TLS/GRPC/CipherSuites", cipher_suites(config, "grpc")),
+        ("/TLS/HTTPS/CipherSuites", cipher_suites(config, "https")),
         (
             "/TLS/InternalRPC/CipherSuites",
-            cipher_suites("internal_rpc"),
+            cipher_suites(config, "internal_rpc"),
         ),
         ("/Telemetry/AllowedPrefixes", metric_prefixes('+')),
         (
@@ -268,6 +258,15 @@ fn reformatted(config: &RuntimeConfig) -> Overrides {
         ),
         ("/Watches", redacted(config.watches.expose())),
     ];
+    add_optional_settings(&mut overrides, config);
+    if config.settings.is_set("telemetry.prefix_filter") {
+        overrides.push(("/Telemetry/BlockedPrefixes", metric_prefixes('-')));
+    }
+    overrides
+}
+
+/// Adds the fields that keep their default unless the configuration has a value for them.
+fn add_optional_settings(overrides: &mut Overrides, config: &RuntimeConfig) {
     for (path, key) in [
         ("/ConfigEntryBootstrap", "config_entries.bootstrap"),
         ("/ConnectCAConfig", "connect.ca_config"),
@@ -280,10 +279,18 @@ fn reformatted(config: &RuntimeConfig) -> Overrides {
             overrides.push((path, value));
         }
     }
-    if config.settings.is_set("telemetry.prefix_filter") {
-        overrides.push(("/Telemetry/BlockedPrefixes", metric_prefixes('-')));
-    }
-    overrides
+}
+
+/// Lists the cipher suites of one block of the `tls` settings, such as `grpc`.
+fn cipher_suites(config: &RuntimeConfig, block: &str) -> Value {
+    let key = format!("tls.{block}.tls_cipher_suites");
+    let configured = setting(&config.settings, &key).unwrap_or_default();
+    let names = configured
+        .as_str()
+        .unwrap_or_default()
+        .split(',')
+        .map(str::trim);
+    names.filter(|name| !name.is_empty()).collect()
 }
 
 /// Converts definitions of services, checks or watches to JSON, with their secrets hidden.

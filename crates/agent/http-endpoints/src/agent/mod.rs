@@ -39,6 +39,13 @@ use self::debug_config::debug_config;
 /// Source: Consul's behaviour, as recorded in transcripts/status/basic.txt.
 const STATS: &str = include_str!("stats.json");
 
+/// The supported Envoy versions, as reported by `/v1/agent/self`. The order matters: Nomad reads
+/// that endpoint, and runs the Envoy image of the first version. Our tests run that version too.
+const ENVOY_VERSIONS: [&str; 4] = ["1.40.2", "1.39.0", "1.38.0", "1.37.0"];
+
+/// The port number that is reported for a gRPC listener that is not open.
+const PORT_DISABLED: i32 = -1;
+
 /// Returns the commit that this program was built from. Consul always reports a revision, so a
 /// build without one reports a placeholder.
 fn revision() -> String {
@@ -49,11 +56,8 @@ fn revision() -> String {
     revision.to_owned()
 }
 
-/// Returns the port of the first gRPC address in `addresses` that this agent has opened, or -1 if
-/// there is none.
-///
-/// The agent opens its gRPC ports last, so the HTTP API can call this before that has happened. All
-/// of `addresses` are then assumed to be open.
+/// Returns the port of the first gRPC address in `addresses` that this agent has opened. The agent
+/// opens its gRPC ports last, and until then all of `addresses` count as open.
 fn grpc_port(api: &Api, addresses: &[ListenAddress]) -> i32 {
     let open = api.monitoring.grpc_addresses.get();
     let addresses: Vec<_> = addresses
@@ -61,12 +65,8 @@ fn grpc_port(api: &Api, addresses: &[ListenAddress]) -> i32 {
         .filter(|address| open.is_none_or(|open| open.contains(address)))
         .cloned()
         .collect();
-    first_port(&addresses).map_or(-1, i32::from)
+    first_port(&addresses).map_or(PORT_DISABLED, i32::from)
 }
-
-/// The supported Envoy versions, as reported by `/v1/agent/self`. The order matters: Nomad reads
-/// that endpoint, and runs the Envoy image of the first version. Our tests run that version too.
-const ENVOY_VERSIONS: [&str; 4] = ["1.40.2", "1.39.0", "1.38.0", "1.37.0"];
 
 /// Handles `/v1/agent/self`: this agent's configuration, gossip member and statistics.
 pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -163,9 +163,8 @@ fn wire_member(member: &Member) -> wire::Member {
         .tags
         .iter()
         .filter(|(name, _)| !agents::is_own_tag(name));
-    // A Tribune server may call itself a client in its `role` gossip tag, so that Consul agents in
-    // the same pool do not send it their RPC calls. Users of the HTTP API should still see it as a
-    // server, so correct that tag in the response.
+    // A Tribune server may gossip the `role` of a client, so that Consul agents do not send it
+    // their RPC calls. The HTTP API should still show it as a server.
     let is_server_role = |name| name == agents::ROLE && agents::is_server(member);
     let tags = tags.map(|(name, value)| {
         let value = if is_server_role(name) {
@@ -334,9 +333,8 @@ pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         api.membership.lan.members()
     };
     let permissions = access::permissions(&api, &call.caller).await?;
-    // The agent counts which permissions each ACL token uses, so that operators can derive a policy
-    // from the counts. Filtering the member list below does not add to those counts. So record here
-    // that this token has been used to read all nodes.
+    // Operators derive policies from the permissions that each token has used. Filtering the list
+    // below is not counted as a use, so count a read of all nodes here.
     permissions.count(Resource::Node.read("").and_below());
     let visible = RowFilter::new(&permissions);
     let mut members: Vec<_> = members.iter().map(wire_member).collect();

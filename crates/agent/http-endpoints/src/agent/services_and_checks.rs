@@ -1,4 +1,9 @@
 //! `/v1/agent/`: this agent's own services and checks. Their rules are in the `agent-core` crate.
+//!
+//! The handlers that read come first. Those that write each build a `Request`, and pass it to
+//! `apply_change`. The last ones report the health of a service as an HTTP status, for load
+//! balancers.
+//!
 //! Invariant: nothing here needs the cluster, so an agent without a leader answers too.
 
 use std::sync::Arc;
@@ -171,7 +176,7 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     );
     let mut definition: ServiceDefinition = json_body(call.body, BODY_BYTES_MAX).await?;
     call.notes.name("service", &definition.name);
-    definition.token = sync_token(&api, &call.caller, &definition.token)
+    definition.token = catalog_token(&api, &call.caller, &definition.token)
         .expose()
         .to_owned();
     let name = definition.name.clone();
@@ -182,7 +187,7 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         definition,
         replace_existing_checks: replace,
     };
-    change(&api, &call.caller, &call.notes, local, request).await?;
+    apply_change(&api, &call.caller, &call.notes, local, request).await?;
     names::warn_of_service(&name, &tags.unwrap_or_default());
     if proxy_warnings.is_empty() {
         return Ok(Reply::done());
@@ -191,7 +196,7 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 }
 
 /// Applies a change to the agent's services or checks, and returns an empty response.
-async fn change(
+async fn apply_change(
     api: &Api,
     caller: &Caller,
     notes: &AuditNotes,
@@ -215,13 +220,10 @@ async fn change(
     Ok(Reply::done())
 }
 
-/// Chooses the ACL token with which the agent writes a registered service or check to the catalog.
-/// Normally, that is the token of the HTTP request that registered it.
-///
-/// The agent's default token is an exception. It may change later, so it must not be stored with
-/// the registration. In its place, this returns `in_body`, the `Token` field of the registration.
-/// If that field is empty, the registration is stored without a token.
-fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
+/// Chooses the ACL token with which the agent writes a registered service or check to the catalog:
+/// normally the caller's. The agent's default token may change later and must not be stored, so it
+/// is replaced by `in_body`, the registration's own `Token` field, which may be empty.
+fn catalog_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
     if *caller == api.security.access.default_token() {
         in_body.into()
     } else {
@@ -232,7 +234,7 @@ fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
 pub async fn deregister_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.rest_text().into();
     let request = Request::DeregisterService(id);
-    change(
+    apply_change(
         &api,
         &call.caller,
         &call.notes,
@@ -246,17 +248,17 @@ pub async fn register_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     let local = local(&api, &call)?;
     let mut check: CheckRegistration = json_body(call.body, BODY_BYTES_MAX).await?;
     call.notes.name("check", &check.name);
-    check.token = sync_token(&api, &call.caller, &check.token)
+    check.token = catalog_token(&api, &call.caller, &check.token)
         .expose()
         .to_owned();
     let request = Request::RegisterCheck(Box::new(check));
-    change(&api, &call.caller, &call.notes, local, request).await
+    apply_change(&api, &call.caller, &call.notes, local, request).await
 }
 
 pub async fn deregister_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.rest_text().into();
     let request = Request::DeregisterCheck(id);
-    change(
+    apply_change(
         &api,
         &call.caller,
         &call.notes,
@@ -286,7 +288,7 @@ async fn set_ttl_status(api: &Api, call: &Call, status: CheckStatus) -> Result<R
         status,
         output,
     });
-    change(api, &call.caller, &call.notes, local(api, call)?, request).await
+    apply_change(api, &call.caller, &call.notes, local(api, call)?, request).await
 }
 
 pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -299,7 +301,7 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         status,
         output,
     });
-    change(&api, &call.caller, &call.notes, local, request).await
+    apply_change(&api, &call.caller, &call.notes, local, request).await
 }
 
 pub async fn maintain_node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -322,14 +324,14 @@ async fn maintain(
     let enable = enable(call)?;
     let reason = call.params.public("reason").to_owned();
     let token_in_body = "";
-    let token = sync_token(api, &call.caller, token_in_body);
+    let token = catalog_token(api, &call.caller, token_in_body);
     let request = Request::Maintain {
         service,
         enable,
         reason,
         token,
     };
-    change(api, &call.caller, &call.notes, local, request).await
+    apply_change(api, &call.caller, &call.notes, local, request).await
 }
 
 /// Parses the required `enable` parameter of a maintenance or drain request.
@@ -349,7 +351,7 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
     if let Some(service) = local.service(&id) {
         permissions.require(Resource::Service.read(&service.service))?;
         let checks = local.checks_by_service().concerning(&id);
-        let found = health(&api, &checks, &service);
+        let found = instance_health(&api, &checks, &service);
         return Ok(health_reply(
             &api,
             &call,
@@ -387,12 +389,13 @@ pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     let bytes = checks
         .map(|check| check_bytes(&check.output, &check.notes))
         .sum();
+    // `build_reply` takes `api` and `call`, so keep what is needed to run it.
     let outer_api = api.clone();
     let transfer = call.transfer.clone();
     let build_reply = async move {
         let found = instances
             .iter()
-            .map(|(checks, service)| health(&api, checks, service));
+            .map(|(checks, service)| instance_health(&api, checks, service));
         let found: Vec<AgentServiceHealth> = found.collect();
         let states = found.iter().map(|health| health.aggregated_status.as_str());
         let worst = states.max_by_key(|status| severity(status));
@@ -408,7 +411,11 @@ pub fn check_bytes(output: &str, notes: &str) -> usize {
     2 * (OTHER_FIELDS_BYTES + output.len() + notes.len())
 }
 
-fn health(api: &Api, checks: &[Arc<CheckRow>], service: &ServiceRow) -> AgentServiceHealth {
+fn instance_health(
+    api: &Api,
+    checks: &[Arc<CheckRow>],
+    service: &ServiceRow,
+) -> AgentServiceHealth {
     let worst = checks
         .iter()
         .map(|check| status_of(check))

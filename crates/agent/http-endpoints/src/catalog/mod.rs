@@ -40,23 +40,33 @@ use tribune_state::{Body, NodeName, Query, ServiceName};
 
 pub use self::register::{deregister, register};
 
-/// A query result can cache several JSON representations of itself, each under its own number. Most
-/// catalog endpoints use this number.
+/// The cache slot in which a query result keeps the JSON of most catalog endpoints.
 const CATALOG_VIEW: usize = 0;
-/// A query result caches its JSON encodings in numbered slots, and this is the slot that the health
-/// endpoints use. They cannot share the slot `CATALOG_VIEW` with the catalog endpoints, which
-/// encode the same result differently.
+/// The cache slot for the JSON of the health endpoints, which encode the same query result
+/// differently from the catalog endpoints.
 pub const HEALTH_VIEW: usize = 1;
-/// A query result can cache several JSON encodings of itself, each under its own number. The
-/// services of a node can be encoded as a map or as a list, and this is the number for the list.
-///
-/// The value equals `HEALTH_VIEW`. The two encodings cannot overwrite each other, because the
-/// health endpoints never run the query for a node's services.
+/// The cache slot for a node's services as a JSON list instead of a map. It can equal
+/// `HEALTH_VIEW`, because the health endpoints never run the query for a node's services.
 const LIST_VIEW: usize = 1;
-/// A query result caches its JSON representations in a small array. This index is past the end of
-/// that array, so using it turns the caching off.
+/// A number past the last of a query result's cache slots, which turns the caching of its JSON off.
 const UNSHARED_VIEW: usize = FORMS;
 
+/// The smallest step in which memory is reserved for a growing list.
+const RESERVED_BYTES_MIN: usize = 1 << 20;
+
+/// Lists with more rows than this are encoded on a separate runtime, so that they do not hold up
+/// other requests. Encoding this many rows takes half a millisecond, which is an acceptable delay.
+const ROWS_QUICK_MAX: usize = 192;
+
+/// During an outage, a client agent can answer from its own cache, or from the cache of an agent
+/// with `keeper = true`. This text is added to the "no leader" error if neither has the service.
+const NO_COPY: &str = "this agent has no copy of the service for this token, and got none from an \
+    agent with keeper = true";
+
+/// The value of `near` that stands for this agent.
+const OWN_NODE: &str = "_agent";
+
+// The query parameters that each kind of endpoint supports.
 const NODES: ReadSpec = ReadSpec {
     filter: Some(&NODE),
     node_meta: true,
@@ -198,13 +208,6 @@ fn node_name(call: &Call) -> Result<NodeName, HttpError> {
     Ok(NodeName::from(call.rest_or(messages::MISSING_NODE_NAME)?))
 }
 
-/// The smallest step in which memory is reserved for a growing list.
-const RESERVED_BYTES_MIN: usize = 1 << 20;
-
-/// Lists with more rows than this are encoded on a separate runtime, so that they do not hold up
-/// other requests. Encoding this many rows takes half a millisecond, which is an acceptable delay.
-const ROWS_QUICK_MAX: usize = 192;
-
 /// The query parameters that an endpoint supports. As in Consul, it ignores the others.
 #[derive(Clone, Copy)]
 pub struct ReadSpec {
@@ -225,9 +228,8 @@ impl ReadSpec {
         options: &Options,
         what: Catalog,
     ) -> Result<CatalogQuery, HttpError> {
-        // If `?dc=` names another datacenter that is known, the request has already been given an
-        // `api` for that datacenter. `options.read.datacenter` is set only if `?dc=` differs from
-        // the datacenter of `api`. So if it is set here, the requested datacenter is unknown.
+        // A request for a known datacenter has already been given the `api` of that datacenter. So
+        // if `?dc=` still names another one, that datacenter is unknown.
         //
         // Source: Consul's behaviour, as recorded in transcripts/catalog/basic and random/query7,
         // for the headers of these errors.
@@ -235,9 +237,8 @@ impl ReadSpec {
             return Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER).with_meta());
         }
         let filter = self.filter.map(|model| filter(call, model)).transpose();
-        // If an invalid `?filter=` is rejected with status 500, send the usual headers of a read,
-        // such as `X-Consul-Index`, with the error, as Consul does. Errors with any other status do
-        // not get those headers.
+        // As in Consul, a filter error has the headers of a read, such as `X-Consul-Index`, only if
+        // its status is 500.
         let filter = filter.map_err(|error| HttpError {
             has_meta: error.status == StatusCode::INTERNAL_SERVER_ERROR,
             ..error
@@ -259,14 +260,6 @@ impl ReadSpec {
     }
 }
 
-/// During an outage, a client agent can answer from its own cache, or from the cache of an agent
-/// with `keeper = true`. This text is added to the "no leader" error if neither has the service.
-const NO_COPY: &str = "this agent has no copy of the service for this token, and got none from an \
-    agent with keeper = true";
-
-/// The value of `near` that stands for this agent.
-const OWN_NODE: &str = "_agent";
-
 /// One read of the catalog or of health, from its parameters to its reply.
 pub struct Read<'a, T> {
     api: &'a Arc<Api>,
@@ -275,9 +268,8 @@ pub struct Read<'a, T> {
     pub query: CatalogQuery,
     /// Extracts the rows from the body of an answer, if they have the expected type.
     rows: fn(&Body) -> Option<&T>,
-    /// True if a Consul agent would answer this request from its streaming cache. Consul sends
-    /// different headers in that case, such as `X-Consul-Query-Backend: streaming`, and Tribune
-    /// imitates them. This field affects only the headers.
+    /// True if Consul would answer this request from its streaming cache. Tribune imitates only the
+    /// headers of such an answer, such as `X-Consul-Query-Backend: streaming`.
     pub is_streamed: bool,
     /// The value of the response header `X-Cache`, if any. It imitates Consul: a `?cached` request
     /// is normally reported as a hit if the agent has seen the same request before. It does not
@@ -321,10 +313,8 @@ impl<'a, T: Default> Read<'a, T> {
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {
-            // Choose the `X-Cache` header: a miss for the first such request, and normally a hit
-            // for a repetition. For `/v1/health/service/`, Consul reports a hit even if the
-            // client's `Cache-Control` asks for revalidation. We do the same for all endpoints that
-            // use this function, so `revalidates` is false.
+            // For `/v1/health/service/`, Consul reports a cache hit even if the client's
+            // `Cache-Control` asks for revalidation. Tribune does so for all of these endpoints.
             let cache_key = (
                 self.spec.filter.map(|model| model.name),
                 &self.query,
@@ -346,8 +336,7 @@ impl<'a, T: Default> Read<'a, T> {
     }
 
     /// Runs the query, and responds with a JSON list of its rows. If another request has already
-    /// encoded the list, that JSON is reused. Otherwise, a long list is encoded on a separate
-    /// runtime, so that it does not delay other requests.
+    /// encoded the list, that JSON is reused.
     pub async fn list<R: Clone>(
         self,
         view: usize,
@@ -390,10 +379,8 @@ impl<'a, T: Default> Read<'a, T> {
         Ok(self.finish(&shared, reply))
     }
 
-    /// Extracts the rows from the query result, and calls `then` with them.
-    ///
-    /// A request with `?peer` has a result without rows, because Tribune does not support cluster
-    /// peering. In that case, `then` gets the empty value `T::default()`.
+    /// Calls `then` with the rows of the query result, or with `T::default()` if it has none, as
+    /// for a request with `?peer`.
     fn with_rows<U>(&self, shared: &SharedAnswer, then: impl FnOnce(&T) -> U) -> U {
         match (self.rows)(&shared.answer().body) {
             Some(rows) => then(rows),
@@ -401,13 +388,9 @@ impl<'a, T: Default> Read<'a, T> {
         }
     }
 
-    /// A query result caches its JSON encodings in numbered slots. This returns the slot to use for
-    /// this request, which is normally `view`, the number that the endpoint passes in.
-    ///
-    /// A request with `?peer` is the exception. Tribune does not support peering, so every endpoint
-    /// answers it with the same empty query, `Catalog::Nothing`. Endpoints with the same slot
-    /// number would then get each other's JSON. So that query gets `UNSHARED_VIEW`, which turns
-    /// caching off.
+    /// Returns the cache slot for this request's JSON, which is normally the endpoint's `view`.
+    /// With `?peer`, every endpoint runs the same empty query, so caching is turned off to keep
+    /// them from getting each other's JSON.
     fn cache_slot(&self, view: usize) -> usize {
         if self.query.what == Catalog::Nothing {
             UNSHARED_VIEW
@@ -453,9 +436,8 @@ async fn ask(
     let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
     let can_store_copies = !api.config.role.server && !api.membership.is_remote;
     if error.lacks_leader && accepts_copy && is_of_service && can_store_copies {
-        // If `lacks_leader` is set, the HTTP dispatcher later replaces the error message with its
-        // own explanation of why there is no leader. We write a fuller message below, so clear the
-        // flag.
+        // Clear `lacks_leader`, or the HTTP dispatcher would replace the fuller message below with
+        // its own explanation.
         error.lacks_leader = false;
         let causes = match api.why_no_leader().await {
             Some(cause) => format!("{cause}. Also, {NO_COPY}"),
@@ -471,15 +453,13 @@ struct List {
     shared: Arc<SharedAnswer>,
     view: usize,
     layout: Layout,
-    /// The items to encode as JSON. This is empty if an earlier request has already encoded the
-    /// same list in the same format, because that JSON is cached with the query result in `shared`.
+    /// The items to encode. Empty if `shared` has already cached their JSON in this format.
     pieces: Vec<Piece>,
 }
 
 impl List {
-    /// Encodes these catalog rows as a JSON response. A short list is encoded right here. A long
-    /// one is encoded on a separate thread pool (`long_work`), so that it does not hold up other
-    /// requests.
+    /// Encodes the list as a JSON response. A long list is encoded on a separate runtime, so that
+    /// it does not hold up other requests.
     async fn reply(self, api: &Arc<Api>, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {
         if self.is_quick() {
             return self.encode(api, transfer);
@@ -491,8 +471,7 @@ impl List {
             .await?
     }
 
-    /// Returns true if the list is short enough to be encoded as JSON on the current thread,
-    /// without noticeably delaying other requests.
+    /// Returns true if the list has at most `ROWS_QUICK_MAX` rows.
     fn is_quick(&self) -> bool {
         self.pieces
             .iter()

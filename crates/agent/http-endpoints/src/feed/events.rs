@@ -35,11 +35,8 @@ pub fn count(batch: &Batch) -> usize {
     }
 }
 
-/// Encodes some of the entries of `batch` as server-sent events. `batch` holds either changes to
-/// rows, or a snapshot of all rows, and may be too large to encode at once.
-///
-/// Encoding starts at entry number `first`, and stops once the output has reached `PART_BYTES`.
-/// Returns the output, and the value of `first` for the next call.
+/// Encodes one part of a batch as server-sent events: from the row or change number `first`, until
+/// the output reaches `PART_BYTES`. Returns the output, and the value of `first` for the next call.
 pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let mut number = first;
@@ -49,9 +46,8 @@ pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (V
     }
     while number < count(batch) && out.len() < PART_BYTES {
         if let Some((_, rows)) = &batch.snapshot {
-            // The client is receiving a full copy of the data. Send each row as if it had just been
-            // created, with no `before` value. These events have no id from which the client could
-            // resume, so the value of `place` is not used.
+            // Each row of a snapshot is sent as if it had just been created. Its event has no id to
+            // resume from, so `place` is not used.
             let creation = Change {
                 index: batch.end.index,
                 place: 0,
@@ -199,12 +195,12 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
         return;
     };
     let label = RowLabel::of(row);
-    let before = change.before.as_ref().map(Json);
-    let after = change.after.as_ref().map(Json);
-    // The event's `more` field tells the client that it has not yet seen a consistent state. One
-    // write can cause several events, and all but the last have `more` set. It is also set on every
-    // row of an initial full copy of the data; those rows have no `position`.
-    let has_more = position.is_none_or(|position| position.place.is_some());
+    let before = change.before.as_ref().map(ApiJson);
+    let after = change.after.as_ref().map(ApiJson);
+    // `more` tells the client that it has not yet seen a consistent state. It is set on every row
+    // of a snapshot, and on all but the last event of one write.
+    let is_write_unfinished = |position: Position| position.place.is_some();
+    let has_more = position.is_none_or(is_write_unfinished);
     let data = wire::Change {
         index: change.index.0,
         node: label.node,
@@ -285,7 +281,7 @@ fn put_event(out: &mut Vec<u8>, name: &str, id: Option<&str>, data: &impl Serial
 }
 
 /// Returns the SHA-256 of a row's JSON, in hexadecimal.
-fn hash(row: &Json<'_>) -> String {
+fn hash(row: &ApiJson<'_>) -> String {
     let hash = digest(&SHA256, &to_json(row, Layout::Compact));
     let mut hex = String::new();
     for byte in hash.as_ref() {
@@ -294,11 +290,11 @@ fn hash(row: &Json<'_>) -> String {
     hex
 }
 
-/// Serializes an object in the stream of changes, such as a key, node or check. The JSON has the
-/// same format as in the endpoint that lists such objects.
-struct Json<'a>(&'a Row);
+/// Serializes a row, such as a key, node or check, in the same format as the endpoint that lists
+/// such rows.
+struct ApiJson<'a>(&'a Row);
 
-impl Serialize for Json<'_> {
+impl Serialize for ApiJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Row::Entry(row) => tribune_mesh_model::entry::shown(row).serialize(serializer),

@@ -30,13 +30,11 @@ const TYPE_EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
 /// Tells nginx to pass each event on at once.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// A batch of changes up to this size is encoded once, and all clients that stream it share the
-/// bytes. A larger batch is encoded in small parts while it is sent, separately for each client, so
-/// that its whole encoding need not stay in memory.
+/// A batch of changes up to this size is encoded once for all clients. A larger one is encoded in
+/// parts for each client, so that its whole encoding need not stay in memory.
 const SHARED_BYTES_MAX: usize = 16 << 10;
-/// While a batch of changes is being sent to a client, its size counts against the memory budget
-/// for responses. A batch that is larger than this counts as only this many bytes. That is safe
-/// because a batch mostly holds pointers to rows that are in memory anyway.
+/// The most that one batch counts against the memory budget for responses. The cap is safe, because
+/// a batch mostly holds pointers to rows that are in memory anyway.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
 
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -110,20 +108,16 @@ struct Feed {
     filters: Option<Box<Filters>>,
     reader: Reader,
     sending: Option<Sending>,
-    /// When to send the next `bookmark` event. This periodic event tells the client how far it has
-    /// read in the stream of changes.
+    /// When to send the next `bookmark` event, which tells the client its position in the feed.
     bookmark_at: Instant,
     /// While these guards exist, the agent lists this client as a watcher of the KV keys that it
     /// streams. Operators see the watchers in the output of `tribune kv applied`.
     _listening: Vec<Listening>,
 }
 
-/// The subscription from which an HTTP stream gets its changes. It starts as `New`, and becomes
-/// `Joined` when the connection first asks for data.
-///
-/// The HTTP handler does not subscribe itself, because it runs on a tokio runtime that is reserved
-/// for slow requests. Subscribing may spawn a background task that several streams share. On that
-/// runtime, slow requests could delay the background task.
+/// A stream's subscription to the feed. It is joined only when the connection first asks for data:
+/// joining may spawn a task that several streams share, and the HTTP handler's runtime for slow
+/// requests could delay that task.
 enum Reader {
     New(FeedQuery, Caller, ReaderStart),
     Joined(FeedReader),
@@ -134,8 +128,7 @@ enum Sending {
     Whole(Bytes),
     Parts {
         batch: Box<Batch>,
-        /// A large batch is encoded and sent to the client in several chunks. This is the position
-        /// of the first entry of `batch` that has not been encoded yet.
+        /// The position of the first entry of `batch` that has not been encoded yet.
         next: usize,
         _memory: Option<Reservation>,
     },
@@ -165,8 +158,7 @@ impl Feed {
                 batch = reader.next() => Some(batch?),
             };
             let Some(batch) = batch else {
-                // It is time for the periodic `bookmark` event, which tells the client its current
-                // position in the stream.
+                // The bookmark timer fired before a batch arrived.
                 self.bookmark_at = Instant::now() + BOOKMARK_INTERVAL;
                 let bookmark = events::bookmark(reader.position(), self.api.cluster.contact());
                 return Ok(Some(bookmark.into()));
@@ -183,10 +175,8 @@ impl Feed {
         let is_same_for_all_clients = self.filters.is_none() && !translates;
         let is_small_change = shared.snapshot.is_none() && batch_bytes <= SHARED_BYTES_MAX;
         if is_same_for_all_clients && is_small_change {
-            // Encode the changes once, and cache the bytes for other clients. `values` is the
-            // client's choice of what each event contains: the new value of the changed row, both
-            // the old and the new value, or only a hash. Each choice gives different bytes, so each
-            // has its own cache slot.
+            // Cache the encoded changes for other clients. Each choice of `values` gives different
+            // bytes, so each has its own cache slot.
             let cache_slot = values as usize;
             let encoded = shared
                 .shared()
@@ -212,10 +202,8 @@ impl Feed {
             translate_addresses(&mut batch);
         }
         if let Some(memory) = &mut memory {
-            // `memory` is the share of the agent's memory budget for HTTP responses that this batch
-            // of events occupies until it is sent. Record that the batch is built, and only waits
-            // for the client to read it. From here on, if the client is slow and other requests
-            // need the memory, this stream may be aborted.
+            // The batch now only waits for the client to read it. If the client is slow and other
+            // requests need the reserved memory, this stream may be aborted.
             memory.server_is_done(reserved_bytes);
         }
         self.sending = Some(Sending::Parts {
@@ -251,16 +239,15 @@ impl Feed {
     }
 }
 
-/// Encodes a batch of changes as server-sent events, all in one buffer. `batch.snapshot`, which can
-/// hold a full copy of the watched data, must be `None`.
+/// Encodes a batch of changes as server-sent events in one buffer. The batch must not be a
+/// snapshot.
 fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
+    // Only the events of a snapshot report the contact with the leader.
+    let unused_contact = Contact::default();
     let mut encoded = Vec::new();
     let mut next = 0;
     while next < events::count(batch) {
-        // `Contact::default()` is a dummy value. `events::part` needs the state of the contact with
-        // the leader only when it encodes a full copy of the watched data. This function is called
-        // only for batches of incremental changes.
-        let (part, after_part) = events::part(batch, next, values, Contact::default());
+        let (part, after_part) = events::part(batch, next, values, unused_contact);
         encoded.extend(part);
         next = after_part;
     }

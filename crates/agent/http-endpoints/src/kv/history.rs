@@ -49,9 +49,8 @@ pub(super) async fn versions(
     let older_query = query::kv_versions(target(call), before, limit, has_values);
     let after = Index(number(call, "after")?.unwrap_or_default());
     let newer_query = query::kv_versions_after(target(call), after, limit, has_values);
-    // The client can ask for the versions with an index between `after` and `before`, but a query
-    // to the servers takes only one of those bounds. If only `after` is given, send that. Otherwise
-    // send `before`, and filter the result by `after` further down.
+    // A query to the servers takes only one of the bounds `after` and `before`. If both are given,
+    // send `before`, and apply `after` to the result.
     let wants_newer = after.0 > 0 && !call.params.has("before");
     let query = if wants_newer {
         newer_query
@@ -125,9 +124,8 @@ pub(super) async fn at(api: &Api, call: &Call, options: &Options) -> Result<Repl
     let found = api
         .read(query::kv_at(target(call), Index(index)), options)
         .await?;
-    // `found` is itself a `Result`. It holds an error message if the keys cannot be reconstructed
-    // at that index, for example because the index is in the future. Return that message with
-    // status 400.
+    // The result holds an error message if the keys cannot be reconstructed, for example because
+    // the index is in the future.
     let rows = found
         .as_ref()
         .map_err(|message| HttpError::bad(common::name_root(message)))?;
@@ -155,8 +153,7 @@ pub(super) async fn diff(api: &Api, call: &Call, options: &Options) -> Result<Re
     let found = api
         .read(query::kv_diff(target(call), from, to), options)
         .await?;
-    // `found` is itself a `Result`. It holds an error message if the server cannot compute this
-    // diff from the history of the keys. Return that message with status 400.
+    // The result holds an error message if the diff cannot be computed from the keys' history.
     let changes = found
         .as_ref()
         .map_err(|message| HttpError::bad(common::name_root(message)))?;
@@ -188,9 +185,8 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             None => UNDO_REASON.to_owned(),
         };
     }
-    // The undo below reverts a key, or all keys under a prefix, to earlier values. For a prefix,
-    // the audit log should name each key that the undo changes. So record the state of the keys
-    // now, to compare it afterwards.
+    // For a prefix, record the keys now, so that the audit log can name those that the undo
+    // changes.
     let audited_keys = if target.is_prefix {
         Some(ChangedKeys::before(&api, &call.notes, &call.caller, &target.key).await)
     } else {
@@ -203,15 +199,11 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     });
     let written = common::propose(&api, command, &write).await?;
     let mut locked_keys = Vec::new();
-    // This branch runs if the undo has reverted a whole prefix rather than a single key.
-    // `audited_keys` is `Some` in exactly that case, even if the audit log is off.
-    //
-    // First add the names of the reverted keys to the audit log, if there is one.
+    // `audited_keys` is set for every prefix, even if the audit log is off.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
-        // The undo has skipped any keys that a session has locked, but its result does not name
-        // them. To tell the client which keys were skipped, ask the servers which keys under the
-        // prefix are locked.
+        // The undo has skipped the keys that a session has locked, but its result does not name
+        // them. Look them up for the client.
         locked_keys =
             held::names(&held::rows(&api, &target.key, common::read_before(&write)).await);
     }
@@ -250,9 +242,8 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = Command::History(HistoryCommand::Purge(target));
     let written = common::propose(&api, command, &write).await?;
 
-    // Read the key history again, now that the purge is done, in order to list the purged keys in
-    // the audit log. Despite its name, `read_before` does not read an earlier state. It only builds
-    // read options with the same datacenter and ACL token as `write`.
+    // Read the history again, with the write's datacenter and token, to name the purged keys in the
+    // audit log.
     if api.security.audit.is_on()
         && let Ok(found) = api
             .cluster

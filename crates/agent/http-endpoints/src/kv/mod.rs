@@ -40,8 +40,7 @@ use crate::kv::audited_keys::ChangedKeys;
 
 /// A response with more bytes than this reserves its memory before it is built.
 const UNRESERVED_BYTES_MAX: usize = 4 << 20;
-/// A query result can cache several JSON representations of itself, numbered from 0. KV results
-/// need only one.
+/// The slot in which a query result caches its JSON. KV results need only one.
 const ONLY_JSON_VIEW: usize = 0;
 /// The response header that warns of an invalid key. Source: Consul's behaviour, as recorded in
 /// transcripts/kv/names.txt.
@@ -277,7 +276,6 @@ pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let outcome = api.cluster.propose(Command::Kv(command), write).await?;
     if let Some(audited_keys) = audited_keys {
-        // Add the deleted keys to the audit log.
         audited_keys.name(&api).await;
     }
     write_reply(outcome, api.layout(&call.params))

@@ -26,21 +26,17 @@ use tribune_state::{Index, Key, query};
 use super::common;
 use super::common::{answer, duration, number};
 
-/// A blocking query to `/v1/agent/kv/` also waits for changes to staged rollouts (KV writes that
-/// reach the nodes in steps). If reading those fails, the query waits this long before it responds.
-/// Otherwise it would return at once, and the client would retry in a busy loop.
+/// How long a blocking query pauses if reading the staged rollouts fails. Otherwise it would return
+/// at once, and the client would retry in a busy loop.
 const STEPS_ERROR_PAUSE: Duration = Duration::from_secs(2);
-/// How long `/v1/agent/kv/` waits for this agent's copy of the KV store to catch up.
-///
-/// A staged rollout gives some nodes new values early, and writes them to the KV store at the end.
-/// Until that write reaches this agent, a response would take the node back to the old values.
+/// How long a read waits for this agent's copy of the KV store to get the values of a finished
+/// rollout. Without them, the response would take the node back to the old values.
 const WRITTEN_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The size limit of the status that a program such as `tribune sync` reports to its agent. The
 /// status holds a name, a key prefix, a hash and an error message.
 const STATUS_BYTES_MAX: usize = 4 << 10;
-/// The size limit for the JSON body in which a program such as `tribune sync` reports its status.
-/// `STATUS_BYTES_MAX` applies to the compact binary encoding of the same status, so the JSON needs
-/// a higher limit.
+/// The size limit of a program's status as JSON, which is larger than the binary encoding that
+/// `STATUS_BYTES_MAX` applies to.
 const STATUS_JSON_BYTES_MAX: usize = 4 * STATUS_BYTES_MAX;
 
 /// Returns the values that this node should use for the KV keys under a prefix. They can differ
@@ -52,9 +48,8 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let requested = Options::parse(&call, &api.config)?.read;
     common::refuse_blocked(&api, &prefix.to_string())?;
-    // A blocking query here also waits for changes to staged rollouts (KV writes that reach one
-    // group of nodes after another). The parameter `steps` is the index of the last such change
-    // that the client has seen. A query with index 0 would return at once, so use at least 1.
+    // `steps` is the index of the last change to the rollouts that the client has seen. A blocking
+    // query with index 0 would return at once, so use at least 1.
     let seen_steps_index = Index(number(&call, "steps")?.unwrap_or_default().max(1));
 
     // With a `Wait`, each of these reads is a blocking query. With `None`, it answers at once.
@@ -75,9 +70,8 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         )
     };
 
-    // If the client has sent a blocking query, first wait until its response may have changed. The
-    // reads in this block serve only to end that wait. Only one of them completes, so all data for
-    // the response is read afresh below.
+    // A blocking query first waits until its response may have changed. These reads only end the
+    // wait, and the data for the response is read afresh below.
     if let Some(wait) = requested.wait {
         let steps_changed = async {
             let result = read_steps(Some(Wait {
@@ -108,62 +102,45 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     );
     let (steps_index, steps) = match steps_result {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
-        // We could not find out whether a staged rollout is giving this node new KV values ahead of
-        // other nodes. Respond with only the values in the KV store. Those are safe for any node,
-        // because a rollout writes its values to the store only once all nodes may use them.
+        // The rollouts are unknown, so respond with only the stored keys. Those are safe for any
+        // node, because a rollout stores its values only once all nodes may use them.
         Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => {
             (Index(0), NodeSteps::default())
         }
         Err(error) => return Err(error.into()),
     };
 
-    // A staged rollout gives new KV values to a few nodes first, and writes them to the KV store at
-    // its end. This node may already use the values of a rollout that ended at the index
-    // `keys_index_min`.
-    //
-    // The read below is a stale read, so it may lag behind that index, and would then take the node
-    // back to the old values. So wait until the keys have reached that index. A `Wait` blocks until
-    // its index is exceeded, so subtract 1.
-    let index = Index(steps.keys_index_min.0.saturating_sub(1));
+    // This node may already use the values of a rollout that was stored at `keys_index_min`, and a
+    // stale read must not take it back. A `Wait` blocks until its index is exceeded, so subtract 1.
+    let last_outdated_index = Index(steps.keys_index_min.0.saturating_sub(1));
     let stored_rows = read_keys(Some(Wait {
-        index,
+        index: last_outdated_index,
         max: WRITTEN_KEYS_WAIT_MAX,
     }))
     .await?;
     let stored = stored_rows.shared().answer();
+    // The id of the cluster that the keys come from lets the client notice a rebuilt cluster.
     let origin = match origin_proof {
-        // `origin` tells the client which cluster the keys were read from. Older servers cannot
-        // supply the cluster's id, so leave the field out.
+        // Older servers cannot supply the id of the cluster.
         Err(ClusterError::UnknownRequest) => None,
-        // Send the client the id of the cluster that the keys were read from, so that it can notice
-        // when the cluster has been rebuilt.
-        //
-        // The id comes from a separate query, whose result is `proof`. The cluster could have been
-        // rebuilt between that query and the one for the keys. To detect that, `proof` also names
-        // the first key under the prefix, and `proof.of` compares it with the first key in
-        // `stored_rows`. If they differ, or if the query has failed, send an empty id.
+        // The cluster could have been rebuilt between the queries for its id and for the keys, so
+        // `proof.of` checks that both saw the same first key. If not, or if the query has failed,
+        // the id is empty.
         proof => Some(
             proof
                 .map(|proof| proof.of(&stored_rows))
                 .unwrap_or_default(),
         ),
     };
-    // `stored` holds this agent's copy of the KV keys. `steps.apply` adds the values that this node
-    // gets early from staged rollouts (writes that reach one group of nodes after another).
-    //
-    // Respond with 503 if the copy is too old to use, which happens in two cases:
-    // - `stored.at` is 0, so the keys were read before any Raft log entry was applied.
-    // - `steps.apply` returns `None`. A rollout has then finished and moved its values to the KV
-    //   store, but the copy does not have them yet.
+    // This agent's copy of the keys is too old if no Raft log entry has been applied to it, or if
+    // it lacks the values of a finished rollout, in which case `steps.apply` returns `None`.
     let has_applied_entries = stored.at.0 > 0;
-    let (version, rows) = match steps.apply(stored.index, &stored_rows) {
-        Some(applied) if has_applied_entries => applied,
-        _ => {
-            return Err(HttpError::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "this agent does not have the keys yet",
-            ));
-        }
+    let with_rollouts = steps.apply(stored.index, &stored_rows);
+    let Some((version, rows)) = with_rollouts.filter(|_| has_applied_entries) else {
+        return Err(HttpError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this agent does not have the keys yet",
+        ));
     };
 
     let keys = rows.iter().map(|row| pair(row)).collect();
@@ -221,8 +198,7 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
     {
         return Ok(());
     }
-    // The caller's token may not read this prefix, according to the ACL rules that this agent has
-    // cached. Those rules may be out of date, so ask a server before refusing the request.
+    // This agent's cached ACL rules may be out of date, so ask a server before refusing.
     Ok(api
         .cluster
         .permissions(call.caller.clone(), Consistency::Default)
@@ -256,9 +232,8 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         return Err(HttpError::bad(message));
     }
     require_read(&api, &call, &status.prefix.as_str().into()).await?;
-    // If `status` reports an error, it can abort a gradual rollout of new KV values, just as a
-    // failing health check can. So require the same permission as for updating a check: write
-    // access to a service or to this node.
+    // A status with an error can abort a staged rollout, just as a failing health check can. So
+    // require the same permission as for updating a check.
     let permissions = access::permissions(&api, &call.caller).await?;
     if !permissions.allows_any(Resource::Service, Access::Write) {
         permissions.require(Resource::Node.write(&api.config.node.name))?;

@@ -36,17 +36,16 @@ use super::common;
 use super::common::{duration, number};
 use super::held::{self, WrittenAndHeld};
 
-/// The size limit for the body of a multi-key write to `/v1/kv-push/`. It allows for the values in
-/// base64, and for keys of about 500 bytes each.
+/// The size limit of a push's body. It allows for the values in base64, and for keys of about 500
+/// bytes each.
 const BODY_BYTES_MAX: usize = PUSH_BYTES_MAX / 3 * 4 + PUSH_KEYS_MAX * 600;
-/// When a KV write is rolled out to the nodes in steps, this is the default wait after each step
-/// before health checks are examined. It exceeds the usual interval of a health check.
+/// The default wait after each step of a rollout, before health checks are examined. It exceeds the
+/// usual interval of a health check.
 const HOLD_MS_DEFAULT: u64 = 15_000;
 const TIMEOUT_MS_DEFAULT: u64 = 120_000;
 const STEPS_MAX: usize = 20;
-/// The longest key that `/v1/kv-push/` accepts, equal to the longest path on Linux. This endpoint
-/// takes keys in the request body, but reads take them in the URL. Without a limit, a client could
-/// store a key that is too long for any URL.
+/// The longest key in a push, equal to the longest path on Linux. Reads take the key in the URL, so
+/// a push must not store one that is too long for any URL.
 const PUSH_KEY_BYTES_MAX: usize = 4 << 10;
 
 const NO_NODE: &str = "no running node matches and applies these keys: see `tribune kv applied`";
@@ -67,9 +66,9 @@ impl Push {
     async fn parse(api: &Api, call: Call) -> Result<Push, HttpError> {
         let prefix = common::allowed_target(api, &call)?.key;
         let write = options::write_of_keys(&call, &api.config)?;
-        let steps = Steps::parse(&call)?;
+        let rollout = RolloutParams::parse(&call)?;
         let cas = number(&call, "cas")?.map(Index);
-        let is_staged = steps.is_some();
+        let is_staged = rollout.is_some();
         let lacks_final_slash = prefix.0.last().is_some_and(|last| *last != b'/');
         if is_staged && lacks_final_slash {
             return Err(HttpError::bad(
@@ -82,8 +81,8 @@ impl Push {
             call.notes.name(label, &edit.key);
         }
         let edits = validate_edits(api, sent)?;
-        let plan = match steps {
-            Some(steps) => Some(Arc::new(steps.plan(api, &write, &prefix, &edits).await?)),
+        let plan = match rollout {
+            Some(rollout) => Some(Arc::new(rollout.plan(api, &write, &prefix, &edits).await?)),
             None => None,
         };
         Ok(Push {
@@ -121,9 +120,8 @@ pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&keys, layout))
 }
 
-/// Returns those of `edits` that a bulk KV write would really carry out now, for the response to a
-/// dry run. This leaves out edits that change nothing. It also leaves out edits of keys that a
-/// session has locked, because the real write skips those.
+/// Returns the edits that a push would really carry out now: those that change something, and whose
+/// key no session has locked.
 async fn effective_edits(
     api: &Api,
     write: &Write,
@@ -173,28 +171,31 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         held::rows(&api, &prefix, common::read_before(&write)).await
     };
-    let mut skipped = Vec::new();
-    for edit in &edits {
-        let Some(row) = find_row(&locked_rows, edit.row.key()) else {
-            continue;
-        };
-        // The request wanted to set or delete this key, but a session has locked it, so the key was
-        // left alone. Report the key as skipped, unless it already has the requested value and
-        // flags.
-        let is_same = row.value() == edit.row.value() && row.flags() == edit.row.flags();
-        if edit.is_delete || !is_same {
-            skipped.push(row);
-        }
-    }
-    let held = held::names(skipped);
+    let held = held::names(skipped_rows(&edits, &locked_rows));
     for key in &held {
         notes.name("keep held key", key);
     }
     Ok(Reply::json(&WrittenAndHeld { written, held }, layout))
 }
 
-/// Validates the entries of a request to `/v1/kv-push/`, which sets or deletes many KV keys at
-/// once. Rejects keys that `/v1/kv/` would refuse to write, or could not read back.
+/// Returns the locked rows that `edits` would have changed. A row that already has the requested
+/// value and flags does not count as skipped.
+fn skipped_rows<'a>(edits: &[Edit], locked_rows: &'a [Arc<KvRow>]) -> Vec<&'a Arc<KvRow>> {
+    let mut skipped = Vec::new();
+    for edit in edits {
+        let Some(row) = find_row(locked_rows, edit.row.key()) else {
+            continue;
+        };
+        let is_same = row.value() == edit.row.value() && row.flags() == edit.row.flags();
+        if edit.is_delete || !is_same {
+            skipped.push(row);
+        }
+    }
+    skipped
+}
+
+/// Validates the edits of a push. Rejects keys that `/v1/kv/` would refuse to write, or could not
+/// read back.
 fn validate_edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
     let bytes: usize = sent.iter().map(|edit| edit.value.0.len()).sum();
     if sent.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
@@ -271,7 +272,7 @@ fn too_large(message: String) -> HttpError {
 }
 
 /// The parameters of a staged rollout.
-struct Steps {
+struct RolloutParams {
     filter: Option<Filter>,
     /// What percentage of the nodes that match `filter` should have the new values after each step
     /// of the rollout, such as `[10, 50]`. The final step, which reaches all nodes, is not listed.
@@ -280,10 +281,10 @@ struct Steps {
     timeout_ms: u64,
 }
 
-impl Steps {
-    /// Parses the parameters that make a KV write reach the nodes in steps. Returns `None` if the
-    /// write is meant for all nodes at once.
-    fn parse(call: &Call) -> Result<Option<Steps>, HttpError> {
+impl RolloutParams {
+    /// Parses the parameters of a staged rollout. Returns `None` if the push is meant for all nodes
+    /// at once.
+    fn parse(call: &Call) -> Result<Option<RolloutParams>, HttpError> {
         let to = call.params.find("to");
         let percent = call.params.find("percent");
         let hold_ms = duration(call, "hold")?;
@@ -307,16 +308,14 @@ impl Steps {
             "percent must be a list of at most 20 increasing numbers up to 100, such as 10,50,100";
         let mut percents =
             parse_percents(percent.unwrap_or("100")).ok_or(HttpError::bad(message))?;
-        // A staged rollout gives new KV values to a growing percentage of the nodes, and always
-        // ends with an extra step that reaches all nodes. Without a node filter, a step of 100
-        // percent would duplicate that extra step, so remove it. With a filter, the step stays,
-        // because it covers only the matching nodes.
+        // A rollout ends with an extra step that reaches all nodes. Without a node filter, a step
+        // of 100 percent would duplicate it.
         if filter.is_none() {
             percents.retain(|percent| *percent < 100);
         }
         let hold_ms = hold_ms.unwrap_or(HOLD_MS_DEFAULT);
         let timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
-        Ok(Some(Steps {
+        Ok(Some(RolloutParams {
             filter,
             percents,
             hold_ms,
@@ -431,8 +430,8 @@ fn split_into_steps(nodes: &[NodeName], percents: &[usize]) -> Vec<BTreeSet<Node
     steps
 }
 
-/// Lists the staged rollouts (KV writes that reach the nodes in steps) whose prefix overlaps the
-/// requested one, newest first. Supports blocking queries.
+/// Lists the staged rollouts whose prefix overlaps the requested one, newest first. Supports
+/// blocking queries.
 pub async fn rollouts(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let found = api
@@ -471,8 +470,7 @@ fn to_wire(rollout: &Rollout) -> wire::Rollout {
     }
 }
 
-/// Stops the staged rollout under a KV prefix, and undoes its changes. A staged rollout gives new
-/// KV values to one group of nodes after another, instead of to all nodes at once.
+/// Stops the staged rollout under a KV prefix, and undoes its changes.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::allowed_target(&api, &call)?.key;
     let id = number(&call, "id")?.map(Index);

@@ -264,9 +264,8 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
         return Ok(reply(&api, &call, &AssignmentResult::default()));
     }
     let write = MeshCall::Write(EntryWrite::Addresses(service.clone(), addresses));
-    // A virtual IP address belongs to only one service. If the request assigns an address that
-    // another service has, the write takes it away from that service. Collect the names of those
-    // former holders for the response.
+    // A virtual IP address belongs to only one service, so the write also changes the services that
+    // had these addresses.
     let mut former_holders = Vec::new();
     if let MeshOutcome::Written(keys) = api.mesh().call(&call.caller, write).await? {
         let names = keys

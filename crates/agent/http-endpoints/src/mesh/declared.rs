@@ -1,6 +1,9 @@
 //! Computes which services are configured to call which others, whether or not any call has been
-//! made. These "declared" pairs are derived from the plans (listeners, routes and targets) of the
-//! proxies.
+//! made. `Declarations::pairs` builds the plan (listeners, routes and targets) of each sidecar and
+//! ingress gateway, and collects these "declared" pairs from it.
+//!
+//! A request may *select* one service. `Selection` then narrows down the proxies to examine, and
+//! `needed_for` the part of the catalog to read.
 
 use std::collections::BTreeSet;
 
@@ -52,12 +55,9 @@ impl Pair {
 #[derive(Default)]
 pub(super) struct Declared {
     pub pairs: SortedSet<Pair>,
-    /// If the API client asked about one service, this lists the calls that are addressed to that
-    /// service but redirected to another. The key is the calling service, and each `Pair` holds the
-    /// caller and the real destination.
-    ///
-    /// For example, suppose that the client asked about `api`, that `web` calls `api`, and that a
-    /// router sends those calls to `api-v2`. Then `web` maps to the pair (`web`, `api-v2`).
+    /// The calls that are addressed to the selected service but routed elsewhere, by calling
+    /// service. For example, if `api` is selected and a router sends the calls of `web` to
+    /// `api-v2`, then `web` maps to the pair (`web`, `api-v2`).
     pub via: SortedMap<String, SortedSet<Pair>>,
 }
 
@@ -95,10 +95,9 @@ impl Declarations<'_> {
         service: Option<&str>,
         memory: &mut AnswerMemory,
     ) -> Result<Declared, HttpError> {
-        // `proxy_plan::build` computes a proxy's whole configuration, but only the services that
-        // the proxy calls matter here, so most other inputs get empty values. With
-        // `agent_memory_bytes` at 0, the lowest size limit applies, and calls in a configuration
-        // beyond that limit are left out.
+        // Only the services that a proxy calls matter here, so most inputs of its plan are empty.
+        // With `agent_memory_bytes` at 0, the lowest size limit applies, and calls in a plan beyond
+        // that limit are left out.
         let inputs = PlanInputs {
             entries: self.entries,
             datacenter: self.datacenter,
@@ -114,56 +113,61 @@ impl Declarations<'_> {
         let sidecars = self.sidecars(selection.as_ref());
         let gateways = self.gateways(selection.as_ref());
         for proxy in sidecars.chain(gateways) {
-            // Two proxies of one service that have the same upstreams call the same services, so
-            // the second would add nothing to `declared`. Computing a proxy's routes is slow, so
-            // skip a proxy if its upstreams equal those of the previous proxy of its service.
+            // Building a plan is slow, so skip a proxy that has the same upstreams as the previous
+            // proxy of its service, and therefore calls the same services.
             let upstreams = proxy.proxy.upstreams.clone();
             let previous = last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams);
             let repeats_previous = previous.as_ref() == Some(&proxy.proxy.upstreams);
             if repeats_previous {
                 continue;
             }
-            // With port 0, `proxy_plan::build` skips the listener for incoming calls. Only outgoing
-            // calls matter here.
+            // With port 0, the plan has no listener for incoming calls, which do not matter here.
             let proxy = Registration { port: 0, ..proxy };
-            for callee in proxy_plan::callees(&proxy_plan::build(&proxy, inputs)) {
-                let is_local = callee.datacenter.eq_ignore_ascii_case(self.datacenter);
-                let pair = Pair {
-                    destination: callee.service.to_owned(),
-                    source: proxy.service.clone(),
-                    datacenter: if is_local {
-                        String::new()
-                    } else {
-                        callee.datacenter.to_lowercase()
-                    },
-                };
-                // `service` is the service that the API client asked about, if any. A call is
-                // rerouted if the proxy addresses it to that service, but a router, splitter or
-                // resolver sends it elsewhere.
-                let is_rerouted = service.is_some_and(|selected| {
-                    // The API client has asked about `selected`, a service in the local datacenter.
-                    // Test whether this proxy tries to call `selected`, but routing rules send the
-                    // call elsewhere.
-                    //
-                    // If the call ends up in another datacenter, there are two possibilities.
-                    // Either routing rules have redirected it from the local service, or the
-                    // proxy's upstream asks for a remote service of the same name. Only the first
-                    // counts, so `asks_locally` checks the upstream's datacenter.
-                    let asks_here = is_local || asks_locally(&proxy, selected, self.datacenter);
-                    let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
-                    asks_here && asks_for_selected && !pair.leads_to(selected)
-                });
-                if is_rerouted {
-                    declared.add_via(&pair, memory)?;
-                }
-                let is_wanted = service
-                    .is_none_or(|selected| pair.is_from(selected) || pair.leads_to(selected));
-                if is_wanted {
-                    declared.add_pair(pair, memory)?;
-                }
-            }
+            self.add_calls_of(&proxy, inputs, service, &mut declared, memory)?;
         }
         Ok(declared)
+    }
+
+    /// Adds the calls that one proxy is configured to make to `declared`. If a `service` is
+    /// selected, adds only the calls that concern it.
+    fn add_calls_of(
+        &self,
+        proxy: &Registration,
+        inputs: PlanInputs<'_>,
+        service: Option<&str>,
+        declared: &mut Declared,
+        memory: &mut AnswerMemory,
+    ) -> Result<(), HttpError> {
+        for callee in proxy_plan::callees(&proxy_plan::build(proxy, inputs)) {
+            let is_local = callee.datacenter.eq_ignore_ascii_case(self.datacenter);
+            let pair = Pair {
+                destination: callee.service.to_owned(),
+                source: proxy.service.clone(),
+                datacenter: if is_local {
+                    String::new()
+                } else {
+                    callee.datacenter.to_lowercase()
+                },
+            };
+            // A call is rerouted if it is addressed to the selected service, but a router,
+            // splitter or resolver sends it elsewhere.
+            let is_rerouted = service.is_some_and(|selected| {
+                // A call that ends in another datacenter counts only if the upstream asks for
+                // the local service, and not for a remote one of the same name.
+                let asks_here = is_local || asks_locally(proxy, selected, self.datacenter);
+                let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
+                asks_here && asks_for_selected && !pair.leads_to(selected)
+            });
+            if is_rerouted {
+                declared.add_via(&pair, memory)?;
+            }
+            let is_wanted =
+                service.is_none_or(|selected| pair.is_from(selected) || pair.leads_to(selected));
+            if is_wanted {
+                declared.add_pair(pair, memory)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the services that `*` stands for at an ingress gateway, or none if no gateway uses

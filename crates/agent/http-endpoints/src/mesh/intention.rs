@@ -138,10 +138,9 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
                     && intention.source.peer == peer
                     && intention.entry.name.eq_ignore_ascii_case(&destination)
             };
-            // To save time, `reply_with_first` parses only the entries whose stored JSON text
-            // contains its third argument. So pass the source's name as a JSON string, with the
-            // same quotes and escapes as in that text.
-            return reply_with_first(&api, &call, &json!(source).to_string(), &is_wanted).await;
+            // The hint is searched for in the stored JSON, so it needs the same quotes and escapes.
+            let hint = json!(source).to_string();
+            return reply_with_first(&api, &call, &hint, &is_wanted).await;
         }
         Method::DELETE => (IntentionWrite::Delete, ApiIntention::default()),
         _ => (IntentionWrite::Put, sent_intention(&mut call).await?),
@@ -186,9 +185,7 @@ async fn change(
     id: &str,
 ) -> Result<Reply, HttpError> {
     require_enabled(api)?;
-    // Consul's older intention API addresses an intention by an id, and the newer one by its source
-    // and destination. Only intentions that are written by id get a creation time and an update
-    // time.
+    // Only intentions that are written by their legacy id get a creation and an update time.
     let now = if id.is_empty() {
         String::new()
     } else {
@@ -225,26 +222,8 @@ async fn change(
 /// Lists, for each `name` parameter, the intentions from or to that service.
 pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     require_enabled(&api)?;
-    let by_source = match required(&call, "by")? {
-        "source" => true,
-        "destination" => false,
-        _ => {
-            return Err(HttpError::internal(
-                "'by' parameter must be one of 'source' or 'destination'",
-            ));
-        }
-    };
-    required(&call, "name")?;
-    let services = call
-        .params
-        .all("name")
-        .map(|name| service_name("name", name))
-        .collect::<Result<Vec<_>, _>>()?;
-    if services.len() > NAMES_MAX {
-        return Err(HttpError::bad(format!(
-            "more than {NAMES_MAX} names in one request"
-        )));
-    }
+    let by_source = is_by_source(&call)?;
+    let services = requested_services(&call)?;
     let entry_query = EntryQuery::Intentions {
         services: services.clone(),
         by_source,
@@ -299,6 +278,33 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .map(|(given, name)| (*given, matches_of(name)))
             .collect(),
     ))
+}
+
+/// Parses the `by` parameter: true if the names are sources, and false if they are destinations.
+fn is_by_source(call: &Call) -> Result<bool, HttpError> {
+    match required(call, "by")? {
+        "source" => Ok(true),
+        "destination" => Ok(false),
+        _ => Err(HttpError::internal(
+            "'by' parameter must be one of 'source' or 'destination'",
+        )),
+    }
+}
+
+/// Returns the service of each `name` parameter.
+fn requested_services(call: &Call) -> Result<Vec<String>, HttpError> {
+    required(call, "name")?;
+    let services = call
+        .params
+        .all("name")
+        .map(|name| service_name("name", name))
+        .collect::<Result<Vec<_>, _>>()?;
+    if services.len() > NAMES_MAX {
+        return Err(HttpError::bad(format!(
+            "more than {NAMES_MAX} names in one request"
+        )));
+    }
+    Ok(services)
 }
 
 /// Pairs each distinct `name` parameter, as it was given, with the service that it names.
@@ -385,9 +391,8 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             "Default behavior configured by ACLs".to_owned(),
         ),
     };
-    // Consul answers this endpoint from a cache, and sends the header `X-Cache`. Tribune reads the
-    // intentions each time, but imitates that header for compatibility. Record this request, so
-    // that the header says `MISS` the first time and `HIT` when the request is repeated.
+    // Tribune reads the intentions each time, but imitates Consul's `X-Cache` header: `MISS` for
+    // the first request, and `HIT` for a repetition.
     let revalidates = false;
     let age_s = 0;
     let cached = api

@@ -1,9 +1,10 @@
 //! `/v1/agent/why/service/<name>`: explains, for each instance of a service, whether `?passing`
-//! queries and DNS return it, and why not. The `state` crate makes that decision, and the agent
-//! adds its own diagnostics. Consul has no such route.
+//! queries and DNS return it, and why not. Consul has no such route.
 //!
-//! With `?fold`, each instance is shown together with its sidecar proxy. An *unsynced* instance is
-//! registered with this agent, but is not in the catalog yet.
+//! The handler reads and selects the instances, and lets the `state` crate decide on each. It then
+//! adds what only this agent knows: its *unsynced* instances, which are registered here but not in
+//! the catalog yet, the recent runs of its checks, and its load balancers. With `?fold`, each
+//! instance is shown together with its sidecar proxy.
 
 mod details;
 
@@ -65,7 +66,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         in_catalog,
         endpoints,
         meta,
-    } = read(&api, &name, with_sidecars, &options).await?;
+    } = read_service(&api, &name, with_sidecars, &options).await?;
     let sidecars_unknown = with_sidecars && endpoints.is_none();
     let endpoints = endpoints.as_deref().map_or(&[][..], Vec::as_slice);
     let (selected, total) = select(&in_catalog, endpoints, &call.params)?;
@@ -74,26 +75,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let bytes = response_bytes(&selected);
     let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
 
-    let dns_only_passing = api.config.dns.only_passing;
-    // Build one explanation for each instance in `selected`, in the same order. Explanations for
-    // `unsynced_rows` are appended later. The code below matches instances with their explanations
-    // by position, so it must not reorder or remove any element of `instances`.
-    let mut instances: Vec<WhyInstance> = selected
-        .iter()
-        .map(|entry| explain_instance(entry, &tags, dns_only_passing))
-        .collect();
-    apply_panic_threshold(&in_catalog, &tags, dns_only_passing, &mut instances);
-    // With `prefer_zone`, DNS leaves out the instances that are far from the client's availability
-    // zone. Add a note to each instance that is left out for that reason. The setting applies only
-    // within this agent's datacenter, so skip this if the request is for another one (`is_remote`).
-    if api.config.dns.prefers_zone && !api.membership.is_remote {
-        add_zone_notes(
-            &api,
-            &in_catalog,
-            &tags,
-            selected.iter().copied().zip(&mut instances),
-        );
-    }
+    // `instances` is later matched by position with `selected` and `unsynced_rows`, so it must not
+    // be reordered or shortened.
+    let mut instances = explain_selected(&api, &in_catalog, &selected, &tags);
 
     // Read the permissions only now, because they may have changed during a blocking query.
     let permissions = access::permissions(&api, &call.caller).await?;
@@ -103,16 +87,13 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let mut unsynced_rows = Vec::new();
     if let Some(local) = local {
-        // Also list the instances that are registered with this agent, but have not reached the
-        // catalog yet. They are appended to the first page of results, even if that exceeds
-        // `limit`.
-        //
-        // Leave them out if the request has an `offset`, so that later pages do not repeat them.
+        // Instances that have not reached the catalog yet are appended to the first page, even
+        // beyond `limit`. Later pages do not repeat them.
         if !call.params.has("offset") {
-            unsynced_rows = unsynced(&api, local, &permissions, &name, &in_catalog);
+            unsynced_rows = find_unsynced(&api, local, &permissions, &name, &in_catalog);
             let filter = InstanceFilter::of(&call.params);
             unsynced_rows.retain(|instance| filter.matches(instance));
-            instances.extend(unsynced_rows.iter().map(unsynced_instance));
+            instances.extend(unsynced_rows.iter().map(explain_unsynced));
         }
         add_local_details(&api, local, &mut instances).await;
     }
@@ -140,15 +121,14 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         keep_listed_instances(&mut balancers, &instances);
     }
 
-    // `total` counts only the instances in the catalog. The response may also list instances that
-    // so far only this agent knows, so make sure that `total` is at least the number listed.
+    // `total` counts only the catalog, but the list may also have unsynced instances.
     let total = total.map(|total| total.max(instances.len()));
     let why = Why {
         service: name,
         known,
         nearest,
         removed,
-        dns_only_passing,
+        dns_only_passing: api.config.dns.only_passing,
         instances,
         total,
         balancers,
@@ -165,6 +145,28 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         reservation,
         ..reply
     }))
+}
+
+/// Explains each instance in `selected`, in the same order. Some DNS rules also depend on the
+/// service's other instances, which are in `in_catalog`.
+fn explain_selected(
+    api: &Api,
+    in_catalog: &[Instance],
+    selected: &[&Instance],
+    tags: &[String],
+) -> Vec<WhyInstance> {
+    let only_passing = api.config.dns.only_passing;
+    let mut explained: Vec<WhyInstance> = selected
+        .iter()
+        .map(|entry| explain_instance(entry, tags, only_passing))
+        .collect();
+    apply_panic_threshold(in_catalog, tags, only_passing, &mut explained);
+    // `prefer_zone` applies only within this agent's datacenter.
+    if api.config.dns.prefers_zone && !api.membership.is_remote {
+        let pairs = selected.iter().copied().zip(&mut explained);
+        add_zone_notes(api, in_catalog, tags, pairs);
+    }
+    explained
 }
 
 /// Estimates the size of the response for these instances.
@@ -201,7 +203,7 @@ struct ServiceRows {
 ///
 /// The endpoints are skipped while there is no leader. The agent then answers from its cache, which
 /// does not include sidecars.
-async fn read(
+async fn read_service(
     api: &Api,
     name: &str,
     with_sidecars: bool,
@@ -360,9 +362,8 @@ fn apply_panic_threshold(
     }
 }
 
-/// With `dns_config.prefer_zone`, DNS returns only the instances nearest to the caller's
-/// availability zone. For each instance that callers in this agent's zone would not get, this adds
-/// a sentence that says so to the instance's `dns.notes`.
+/// Adds a note to each instance that DNS would not return to callers in this agent's availability
+/// zone, because `dns_config.prefer_zone` gives them nearer instances.
 fn add_zone_notes<'a>(
     api: &Api,
     in_catalog: &[Instance],
@@ -375,8 +376,8 @@ fn add_zone_notes<'a>(
     let tagged = in_catalog
         .iter()
         .filter(|entry| tags.iter().all(|tag| has_tag(&entry.service, tag)));
-    // If too many instances are unhealthy, DNS falls back to returning instances regardless of
-    // their health and their zone. The notes about zones below would then be wrong, so skip them.
+    // If too many instances are unhealthy, DNS ignores both health and zones, so notes about zones
+    // would be wrong.
     if consumer.mass_failure(tagged).is_some() {
         return;
     }
@@ -412,7 +413,7 @@ fn describe_locality(locality: Option<&Locality>) -> String {
 }
 
 /// The instances that this agent has registered, and that are not in the catalog yet.
-fn unsynced(
+fn find_unsynced(
     api: &Api,
     local: &Local,
     permissions: &Permissions,
@@ -448,7 +449,7 @@ fn unsynced(
 }
 
 /// Explains an instance that no query returns, because it is not in the catalog yet.
-fn unsynced_instance(row: &Instance) -> WhyInstance {
+fn explain_unsynced(row: &Instance) -> WhyInstance {
     let excluded = WhyEligibility {
         reasons: vec![Reason::NotInCatalog],
         ..WhyEligibility::default()
