@@ -58,10 +58,11 @@ pub(super) async fn write_command(
         &link.dialer.greeting.datacenter,
     )?;
     let priority = Priority::of_write(&command, write.source);
-    link.check_rate(priority != Priority::Essential)?;
-    // The agent's own anti-entropy writes are sent as `Sync`, which fails immediately if no server
-    // is reachable. A request to register a service waits for such a write before it is answered,
-    // and would otherwise hang during an outage. Anti-entropy retries the write later.
+    let is_rate_limited = priority != Priority::Essential;
+    link.check_rate(is_rate_limited)?;
+    // A request to register a service waits for the agent's anti-entropy write. `Sync` makes that
+    // write fail at once during an outage, so that the request does not hang. Anti-entropy retries
+    // it later.
     let kind = match write.source {
         Source::Agent => RequestKind::Sync,
         _ => RequestKind::Write,
@@ -99,12 +100,11 @@ async fn send_signal(
     }
 }
 
-/// Starts a backup of the cluster's state on a server. Returns the backup's metadata, such as its
-/// index and size, and a stream of its data. The stream fetches each chunk with a separate request,
-/// in which a random id tells the server which backup is meant.
+/// Starts a backup on a server, and returns its metadata and a stream of its data. The stream
+/// fetches each part with a separate request, in which a random id identifies the backup.
 ///
-/// These requests skip `ServerLink::admit`, which limits the total size of pending requests. They
-/// are small, and only one is pending at a time.
+/// These requests skip `ServerLink::admit`, because they are small and only one is pending at a
+/// time.
 async fn export(
     link: Arc<ServerLink>,
     read: &Read,
@@ -221,9 +221,8 @@ impl Cluster for ClientAgent {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
             let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
-            // `write.note` holds the writer's address and the reason for the write. A server with
-            // an older version of Tribune cannot decode the note, and answers `UnknownRequest`. In
-            // that case, send the write again without the note.
+            // An older server cannot decode the note (the writer's address and reason), and answers
+            // `UnknownRequest`. The write is then sent again without the note.
             let outcome_with_note = if write.note.is_some() {
                 Some(send(write.clone()).await)
             } else {
@@ -290,13 +289,10 @@ impl Cluster for ClientAgent {
             let kind = request_kind(&call);
             let is_internal = matches!(call, ServerCall::Datacenters | ServerCall::NameConflicts);
             self.link.check_rate(!is_internal)?;
-            // Most other requests are retried anonymously if the server is too old to decode ACL
-            // tokens. This one needs no such retry, because every version that supports
-            // `AgentWork::Call` also supports tokens.
+            // A call needs no anonymous retry, because every server version that supports
+            // `AgentWork::Call` also supports ACL tokens.
             let work = agent_message::encode(&AgentWork::Call(caller, call));
-            // Refuse this call if too many bytes of requests are already waiting for the servers.
-            // With the priority of a write, the call may use the whole queue, whereas reads may use
-            // only a part of it.
+            // Like a write, a call may use the whole queue of pending requests.
             self.link.admit(Priority::Write, work.len())?;
             match self.link.request_reply(kind, work.into()).await?.as_ref() {
                 Reply::Called(outcome) => Ok(outcome.clone()),

@@ -1,5 +1,9 @@
-//! Links to other datacenters. This agent uses each of them the way a client agent uses its own
-//! servers, with a separate connection, queue and deadlines per datacenter. See ADR 29.
+//! Links to other datacenters. Each `Link` is a separate `ClientAgent` that treats the remote
+//! servers as its own cluster, with its own connection, queue and deadlines. See ADR 29.
+//!
+//! `Federation` gets the `DatacenterList` from a server of its own datacenter, and opens a link at
+//! the first request for a listed datacenter. `maintain_link` then keeps the link's server
+//! addresses current, and closes the link when it is no longer used.
 //!
 //! Invariant: no data of another datacenter is cached, so its servers check every token.
 
@@ -25,6 +29,20 @@ use tribune_state::Caller;
 use tribune_state::acl::Resolver;
 
 use crate::{ClientAgent, ClientAgentConfig, DownPolicy, PermissionCache, Remote, ViewsConfig};
+
+/// How long a request to all datacenters waits for the slowest one. Opening a connection between
+/// two continents takes most of this time.
+pub const ALL_WAIT_MAX: Duration = Duration::from_secs(2);
+/// A client agent fetches the list of datacenters from its server at most this often, even if many
+/// requests name datacenters that are not in the list.
+const LIST_AGE_MAX: Duration = Duration::from_millis(250);
+/// How long an agent waits for a server to send the list of datacenters.
+const LIST_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often the agent refreshes the list of servers of a remote datacenter that it is using.
+/// Failed servers are detected separately, by the connection itself.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+/// The connection to a datacenter closes after this time without a request.
+const UNUSED_TIME_MAX: Duration = Duration::from_secs(600);
 
 pub struct FederationConfig {
     /// This agent's own datacenter.
@@ -59,9 +77,7 @@ impl fmt::Debug for Federation {
 /// that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
-    /// The connection to a remote datacenter reuses the code of a client agent: `agent` is a
-    /// separate `ClientAgent` that treats the remote servers as its own cluster. This channel tells
-    /// it their current addresses.
+    /// Tells `agent` the current addresses of the remote servers.
     servers: watch::Sender<OwnCluster>,
     used_at: Instant,
     _task: AbortOnDropHandle<()>,
@@ -74,7 +90,7 @@ struct DatacenterList {
     conflicts: Arc<[NameConflict]>,
     refreshed_at: Option<Instant>,
     /// False if the last attempt to fetch the list of datacenters got no answer from a server.
-    is_current: bool,
+    has_server_answered: bool,
 }
 
 impl Federation {
@@ -160,10 +176,8 @@ impl Federation {
         Ok(link.agent.clone())
     }
 
-    /// Returns the list of known datacenters, which comes from the servers of this agent's own
-    /// datacenter. A client agent needs a network request for that, so it reuses the list until it
-    /// is `LIST_AGE_MAX` old. A server only has to ask itself, so it refreshes the list on every
-    /// call.
+    /// Returns the list of known datacenters. A client agent needs a network request for it, and so
+    /// reuses the list for `LIST_AGE_MAX`. A server asks itself on every call.
     fn current_list(&self) -> BoxFuture<'_, DatacenterList> {
         Box::pin(async move {
             let mut list = self.list.lock().await;
@@ -192,24 +206,19 @@ impl Federation {
         match conflicts {
             Ok(Ok(CallOutcome::NameConflicts(latest))) => list.conflicts = latest.into(),
             Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
-            // After a timeout or any other error, keep the previously fetched list of datacenter
-            // name conflicts.
             _ => {}
         }
         match datacenters {
             Ok(Ok(CallOutcome::Datacenters(latest))) => {
                 list.datacenters = latest.into();
-                list.is_current = true;
+                list.has_server_answered = true;
             }
-            // A server with an older version of Tribune cannot list datacenters, so treat the list
-            // as empty.
+            // An older server cannot list datacenters.
             Ok(Err(ClusterError::UnknownRequest)) => {
                 list.datacenters = Arc::default();
-                list.is_current = true;
+                list.has_server_answered = true;
             }
-            // After a timeout or any other error, keep the previously fetched list of datacenters,
-            // but mark it as possibly outdated.
-            _ => list.is_current = false,
+            _ => list.has_server_answered = false,
         }
         list.refreshed_at = Some(Instant::now());
     }
@@ -220,8 +229,7 @@ impl Federation {
         // The caller may be a DNS thread, but the link's tasks must run on the main runtime.
         let _context = self.runtime.enter();
         let config = &self.config;
-        // A lifetime of zero disables the caching of ACL permissions. This agent caches nothing
-        // from a remote datacenter, whose servers check the token of every request themselves.
+        // Cache no ACL permissions: the remote servers check the token of every request.
         let permissions_ttl = Duration::ZERO;
         let settings = ClientAgentConfig {
             datacenter: name.clone(),
@@ -282,10 +290,7 @@ impl DatacenterList {
             .find(|datacenter| datacenter.is_named(name))
         {
             Some(datacenter) if !has_name_conflict => Ok(datacenter),
-            None if self.is_current => Err(ClusterError::NoPathToDatacenter),
-            // Either several clusters use this datacenter name, or the name is missing from this
-            // agent's list of datacenters while that list may be outdated. The datacenter may well
-            // exist, so report it as unavailable and not as unknown.
+            None if self.has_server_answered => Err(ClusterError::NoPathToDatacenter),
             _ => Err(ClusterError::NoLeader),
         }
     }
@@ -346,8 +351,7 @@ async fn maintain_link(federation: Weak<Federation>, name: String) {
             return;
         };
         link.use_servers(list.usable(&name).ok());
-        // `link.agent` is the client for the remote datacenter. If its `Arc` has a second
-        // reference, some request is still using it.
+        // A second reference to the link's client belongs to a request that is still using it.
         let is_in_use = Arc::strong_count(&link.agent) > 1;
         if is_in_use {
             link.used_at = Instant::now();
@@ -357,20 +361,6 @@ async fn maintain_link(federation: Weak<Federation>, name: String) {
         }
     }
 }
-
-/// How long a request to all datacenters waits for the slowest one. Opening a connection between
-/// two continents takes most of this time.
-pub const ALL_WAIT_MAX: Duration = Duration::from_secs(2);
-/// A client agent fetches the list of datacenters from its server at most this often, even if many
-/// requests name datacenters that are not in the list.
-const LIST_AGE_MAX: Duration = Duration::from_millis(250);
-/// How long an agent waits for a server to send the list of datacenters.
-const LIST_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How often the agent refreshes the list of servers of a remote datacenter that it is using.
-/// Failed servers are detected separately, by the connection itself.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
-/// The connection to a datacenter closes after this time without a request.
-const UNUSED_TIME_MAX: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests {

@@ -93,8 +93,6 @@ impl ClientAgent {
         servers: watch::Receiver<OwnCluster>,
         remote: Remote,
     ) -> (ClientAgent, Task) {
-        // A `ClientAgent` normally talks to the servers of its own cluster. Give it the remote
-        // datacenter's servers in their place.
         ClientAgent::start_link(config, servers, Some(remote))
     }
 
@@ -217,23 +215,21 @@ impl ClientAgent {
         write: Write,
         origin: Option<Origin>,
     ) -> Result<Outcome, ClusterError> {
-        // This write is meant for the primary datacenter, but that role may have moved. So send it
-        // as `WriteIfOwner`, which only the primary applies. Any other datacenter refuses it and
-        // names the primary, so that our caller can send the write there.
+        // The role of primary datacenter may have moved. Only the primary applies a `WriteIfOwner`.
+        // Any other datacenter refuses it and names the primary, so that the caller can send the
+        // write there.
         let write_if_owner = |command, write| AgentWork::WriteIfOwner(origin, command, write);
         let mut outcome =
             cluster::write_command(&self.link, command.clone(), write.clone(), write_if_owner)
                 .await;
-        // A server with an older version of Tribune does not know `WriteIfOwner`. Fall back to
-        // `WriteOf`. That request also carries `origin`, so a retry is still applied only once. But
-        // its receiver cannot reply that another datacenter has become the primary.
+        // An older server does not know `WriteIfOwner`. `WriteOf` also carries `origin`, but its
+        // receiver cannot reply that another datacenter has become the primary.
         if let (Err(ClusterError::UnknownRequest), Some(origin)) = (&outcome, origin) {
             let write_of = |command, write| AgentWork::WriteOf(origin, command, write);
             outcome =
                 cluster::write_command(&self.link, command.clone(), write.clone(), write_of).await;
         }
-        // If the server runs a version of Tribune that does not know the special requests for
-        // forwarded writes, send the command as an ordinary write of this agent.
+        // A server that does not know forwarded writes gets an ordinary write of this agent.
         match outcome {
             Err(ClusterError::UnknownRequest) => self.propose(command, write).await,
             outcome => outcome,

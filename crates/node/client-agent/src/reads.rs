@@ -37,10 +37,10 @@ type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
 
 /// The index to wait for that makes a server answer immediately.
 const NO_WAIT: u64 = 0;
+/// The log position that puts no bound on how old an answer may be.
+const ANY_POSITION: u64 = 0;
 
-/// Answers the reads of a client agent. An answer comes from a server or from the agent's own
-/// cache. During a server outage, service instances can also come from another client agent's
-/// cache.
+/// Answers the reads of a client agent.
 pub(super) struct Reader {
     pub link: Arc<ServerLink>,
     pub store: Arc<CacheStore>,
@@ -101,10 +101,8 @@ impl Reader {
         };
         let answer = match awaited_rows {
             Some(rows) => reading.remember(rows).await,
-            // There is no answer yet, for example because the query is not a blocking one, or its
-            // wait has timed out. Fetch the current answer. This future is boxed, because its space
-            // would otherwise be part of the enclosing future, and be occupied for the whole wait
-            // of each blocking query.
+            // The future is boxed so that it takes no space during the whole wait of each blocking
+            // query.
             None => Box::pin(reading.answer(kind)).await,
         };
         if let Err(ClusterError::Denied(denial)) = &answer {
@@ -122,9 +120,7 @@ impl Reader {
         key: &Bytes,
         read: &Read,
     ) -> ReadResult {
-        // For a blocking query, first wait for the data to change. `awaited_rows` stays `None` if
-        // the query is not blocking, if the wait times out, or if the agent is stopping. The code
-        // below then fetches the current answer without waiting.
+        // Stays `None` if the query is not blocking, the wait times out, or the agent is stopping.
         let mut awaited_rows = None;
         if let Some(wait) = effective_wait(query, read) {
             let change = self.request(key, read, RequestKind::Wait, wait.index.0);
@@ -135,9 +131,7 @@ impl Reader {
                 .await
                 .and_then(Result::ok);
         }
-        // This read goes to a remote datacenter, for which the agent has no cache to fall back on.
-        // So `read.is_cached` plays no part, and only the consistency mode decides whether the
-        // request counts as a stale read.
+        // `read.is_cached` plays no part, because nothing of a remote datacenter is cached.
         let is_stale = read.consistency == Consistency::Stale;
         let kind = if is_stale {
             RequestKind::Stale
@@ -153,11 +147,10 @@ impl Reader {
     /// Sends a query to a server, which answers once the answer's index is above `after`.
     async fn request(&self, key: &Bytes, read: &Read, kind: RequestKind, after: u64) -> RowsResult {
         // A stale answer must not be older than the newest log position that this agent has seen.
-        // Position 0 sets no such bound.
         let seen_at = if kind == RequestKind::Stale {
             self.link.state().contact.seen_at
         } else {
-            0
+            ANY_POSITION
         };
         let message = AgentRead {
             query: key.clone(),
@@ -201,8 +194,7 @@ fn effective_wait(query: &Query, read: &Read) -> Option<Wait> {
 /// A read in progress.
 struct Reading<'a> {
     reader: &'a Reader,
-    /// The state machine that decides where to look for the answer next: in the agent's cache, at a
-    /// server, or at another client agent that stores services for outages. It does no I/O.
+    /// The state machine that decides where to look for the answer next. It does no I/O.
     core: ClientRead<'a>,
     query: &'a Query,
     key: &'a Bytes,
@@ -252,9 +244,8 @@ impl Reading<'_> {
         }
     }
 
-    /// Gets the current answer from the agent's cache, a server or another client agent. The
-    /// `ClientRead` state machine decides which of them to try next. This loop carries out each
-    /// step, and reports the result back.
+    /// Gets the current answer by carrying out each step that `ClientRead` chooses, and reporting
+    /// the result back to it.
     async fn answer(&mut self, kind: RequestKind) -> ReadResult {
         let Reading {
             reader,
@@ -266,9 +257,8 @@ impl Reading<'_> {
         let Reader { store, keepers, .. } = reader;
         let caller = &read.caller;
 
-        // Create the future that asks a server. This sends nothing yet, because the loop below may
-        // find the answer in the agent's cache. The future lives outside the loop, so that the loop
-        // can stop waiting for a slow server, and later go on waiting for the same request.
+        // The request is sent only when an `AskServer` step first awaits it. It lives outside the
+        // loop, so that a later step can go on waiting for a slow server.
         let mut request = pin!(reader.request(key, read, kind, NO_WAIT));
         let mut input = ReadInput::Start;
         let mut server_error = NoLeader;
@@ -276,15 +266,13 @@ impl Reading<'_> {
             let step =
                 store.step(|state, context| self.core.step(&mut state.cache, context, input));
             input = match step {
-                // Answer from the agent's copy of the data. The second field is the copy's age if
-                // it may be stale, so `None` means that it is up to date.
+                // A view without an age is up to date.
                 ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {
                     Some(answer) => return Ok(answer),
                     None => ReadInput::ViewUnusable,
                 },
-                // The agent's copy of the data may be stale. The answer must then report the copy's
-                // age, which is different for every read. So build a new answer, instead of reusing
-                // one that was built for an earlier read.
+                // An answer from a possibly stale view reports the view's age, which differs for
+                // every read, so the answer cannot be shared.
                 ReadStep::FromView(view, Some(age)) => match store.answer(&view, query, caller) {
                     Some(answer) => return Ok(stale_answer(answer, age)),
                     None => ReadInput::ViewUnusable,
@@ -312,10 +300,8 @@ impl Reading<'_> {
                         Some(wait_max) => timeout(wait_max, &mut request).await.ok(),
                         None => Some(request.as_mut().await),
                     };
-                    // After a timeout, the request to the server stays in flight, and a later
-                    // `AskServer` step may await it again. A future that has finished must not be
-                    // awaited again. So `is_pending` tells the state machine that chooses the steps
-                    // whether the request is still in flight.
+                    // After a timeout, the request is still in flight. Only then may a later
+                    // `AskServer` step await it again.
                     let is_pending = answered.is_none();
                     match answered.unwrap_or(Err(NoLeader)) {
                         Err(error @ (NoLeader | LeadershipLost)) => server_error = error,
@@ -347,9 +333,8 @@ impl Reading<'_> {
     async fn remember(&self, rows: RowsResult) -> ReadResult {
         let Reader { link, store, .. } = self.reader;
         let rows = rows?;
-        // A client is about to see this answer from a server. Record the newest Raft log position
-        // that the servers have reported. Later reads do not assume that cached data from before
-        // that position is current, because the client could then see older data after newer data.
+        // A client is about to see this answer, so later reads must not take older cached data for
+        // current.
         link.note_shown();
         let answer = rows.decode().await?;
         // Do not cache the answer to a `Query::Feed`. It only lists the changes since one
@@ -374,8 +359,7 @@ impl Reading<'_> {
                 rows: rows.bytes.clone(),
                 confirmed,
                 permissions,
-                // `version` identifies the state of the agent's cache from which an answer was
-                // computed. This answer came from a server instead, so it has none.
+                // Only an answer that was computed from a view has a version.
                 version: None,
             };
             store.lock().cache.answers.put(self.key.clone(), remembered);

@@ -34,40 +34,32 @@ use crate::cache_file;
 use crate::server_connection::{ServerLink, lock};
 
 const FILE: &str = "views.bin";
-/// The size limit for the file in which the agent saves its cached server data.
-///
-/// It is twice the limit in memory, because the file can hold two versions of each service. One is
-/// the latest. The other is the last one that a server has signed as authentic, which this agent
-/// can hand to other agents during a server outage.
+/// The size limit for the file of saved views. It is twice the limit in memory, because the file
+/// can hold two versions of each service: the latest, and the last one that a server has signed for
+/// handing to other agents.
 const FILE_BYTES_MAX: u64 = 2 * VIEWS_BYTES_MAX as u64;
 
-/// The memory for reusing answers that the agent has computed from its cached server data,
-/// including the encoded forms of those answers.
+/// The memory for shared answers that were computed from views, including their encoded forms.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
-/// The agent caches the answers to queries, together with the JSON that it has encoded for HTTP
-/// responses. The memory for both is estimated as this factor times the size of the data from which
-/// the answer was computed.
+/// A shared answer and its JSON are estimated to take this many times the memory of the view's
+/// rows.
 const ENCODED_FACTOR: usize = 4;
 /// The estimated memory of a cached answer and its query, in addition to the rows and their JSON.
 const ANSWER_FIXED_BYTES: usize = 4 << 10;
 
-/// How often the agent drops cached data that nobody reads, and checks whether the cache needs to
-/// be saved to disk.
+/// How often the agent drops the views that nobody reads, and checks whether to save the others.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the agent saves its cached server data to disk while that data keeps changing.
+/// How often the agent saves its views to disk while they keep changing.
 const SAVE_ROWS_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the agent saves its cached server data to disk even though the data has not changed.
-/// The file records when the data was last known to be current. Without these saves, the data would
-/// look much older after a restart than it really is.
+/// How often the agent saves unchanged views. The file records when they were last known to be
+/// current, so without these saves they would look too old after a restart.
 const SAVE_AGES_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub struct ViewsConfig {
-    /// The directory in which the agent's cached server data is saved across restarts, or `None` to
-    /// not save it.
+    /// The directory in which the views are saved across restarts, or `None` to not save them.
     pub data_dir: Option<PathBuf>,
-    /// Cached data is not used to answer reads if it was last known to be current longer ago than
-    /// this.
+    /// A view answers no reads if it was last known to be current longer ago than this.
     pub age_max: Duration,
     /// True if this agent stores services for other agents to use during a server outage. It then
     /// asks the servers to sign each list of instances, so that the other agents can verify it.
@@ -103,14 +95,11 @@ pub(super) struct StoreState {
     /// The tasks that stream changes from a server into the agent's cache. Removing an entry aborts
     /// its task.
     streams: SortedMap<StreamId, AbortOnDropHandle<()>>,
-    /// Wakes the blocking queries that wait for cached data, such as one service's instances, to
-    /// change. When the data changes, its sender is dropped, which wakes all receivers.
+    /// Wakes the blocking queries that wait on a view. When the view changes, its sender is
+    /// dropped, which wakes all receivers.
     pub waiting: HashMap<FeedTopic, watch::Sender<()>>,
-    /// Answers that the agent has computed from its up-to-date copies of server data. Identical
-    /// queries reuse an answer until the data changes, which the stored version number reveals.
-    ///
-    /// This cache only saves CPU time. The answers that the agent serves during a server outage are
-    /// kept separately, in `cache.answers`.
+    /// Answers from up-to-date views, each with its view's version. Identical queries reuse them to
+    /// save CPU time. The fallback answers for an outage are kept separately, in `cache.answers`.
     shared_answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
 }
 
@@ -184,14 +173,11 @@ impl CacheStore {
         }
     }
 
-    /// Computes a new answer to a query from `found`, the agent's copy of some server data, which
-    /// may be stale. If the copy is known to be up to date, prefer `shared_answer`, which lets
-    /// identical queries share one answer.
+    /// Computes a new answer from the view `found`, which may be stale. For an up-to-date view,
+    /// prefer `shared_answer`.
     ///
-    /// The agent also stores the last answer to each query in `cache.answers`, as a fallback for
-    /// when it has given up its copy of the data. If the stored answer was computed from another
-    /// version of the data, this function replaces it, so that the fallback matches what clients
-    /// have last seen.
+    /// Also replaces the query's fallback answer in `cache.answers` if that came from another
+    /// version of the view, so that the fallback matches what clients have last seen.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
         // The query's filter expression has been applied. Free its compiled form, which is large
@@ -209,8 +195,8 @@ impl CacheStore {
         Some(answer)
     }
 
-    /// Answers a query from `found`, a cached copy of the data that is known to be up to date.
-    /// Identical queries share one answer until the data changes.
+    /// Answers a query from the view `found`, which is known to be up to date. Identical queries
+    /// share one answer until the view changes.
     pub fn shared_answer(
         &self,
         found: &Found,
@@ -220,8 +206,7 @@ impl CacheStore {
         let Found {
             content, version, ..
         } = found;
-        // The client is about to see the cached data in `found`. Record the log position at which
-        // that data last changed, so that later reads never return anything older.
+        // A client is about to see this view, so later reads must not return anything older.
         self.link.note_shown_at(content.changed_at.0);
         let cached = self
             .lock()
@@ -256,9 +241,8 @@ impl CacheStore {
         // Another datacenter has its own ACL settings, and its permissions are never cached.
         if self.link.dialer.remote.is_some() {
             let rules = self.link.request_rules(caller, consistency).await?;
-            // The remote datacenter's server returns no rules if it has ACLs disabled, and
-            // everything is then allowed. Otherwise, use the rules with the remote datacenter's
-            // default policy, not ours.
+            // The remote server sends no rules if it has ACLs disabled. Otherwise, its default
+            // policy applies, and not this agent's.
             return Ok(rules.map_or(Permissions::All, |rules| {
                 self.resolver.compile(caller, rules)
             }));
@@ -285,8 +269,6 @@ impl CacheStore {
                 self.link.runtime.spawn(boxed(renewal));
                 Ok(permissions)
             }
-            // Ask a server for the caller's permissions. `outdated` holds the expired ones from the
-            // cache, if there are any, as a possible fallback in case no server answers.
             PermissionStep::AskServer { wait_max, outdated } => {
                 let renewal = timeout(
                     wait_max.unwrap_or(Duration::MAX),
@@ -323,9 +305,8 @@ impl CacheStore {
             }
             rules => rules?,
         };
-        // Build the permissions from the token's ACL rules, but with this agent's default policy
-        // instead of the server's. If the server sent no rules, for example because it has ACLs
-        // disabled, the agent's default policy decides everything.
+        // This agent's default policy applies, and not the server's. If the server sent no rules,
+        // for example because it has ACLs disabled, that policy decides everything.
         let permissions = self.resolver.with_own_default(caller, rules);
         self.lock()
             .cache
@@ -334,21 +315,19 @@ impl CacheStore {
         Ok(permissions)
     }
 
-    /// Periodically drops the cached server data that nobody has used recently, and saves the rest
-    /// to the cache file.
+    /// Periodically drops the views that nobody has used recently, and saves the rest to the cache
+    /// file.
     pub async fn maintain(self: &Arc<Self>) {
-        // Two counters show whether the cache has changed since it was last saved to disk. The
-        // access revision rises when an ACL token gains or loses access to cached data, and the
-        // loop below saves such a change as soon as it notices it. The data revision rises when the
-        // cached data itself changes, and saving that can wait.
+        // The access revision rises when an ACL token gains or loses access to a view, and the data
+        // revision when a view's rows change.
         let (mut saved_access_revision, mut saved_data_revision) =
             self.lock().cache.views.revisions();
         let mut saved_at = Duration::ZERO;
         loop {
             sleep(MAINTENANCE_INTERVAL).await;
             let ((access_revision, data_revision), now) = self.step(|state, context| {
-                // `sweep` drops the cached data that nobody has used recently. Skip it while no
-                // server is reachable, because the data could not be fetched again.
+                // Keep unused views while no server is reachable, because they could not be fetched
+                // again.
                 if context.is_connected {
                     state.cache.views.sweep(context.now);
                 }
@@ -363,9 +342,8 @@ impl CacheStore {
             } else {
                 SAVE_ROWS_INTERVAL
             };
-            // Write the cache to its file immediately if an ACL token has gained or lost access to
-            // any cached data. Otherwise, a restarted agent could load outdated permissions from
-            // that file. Other changes are saved only once `interval` has passed.
+            // Save a change of access at once, or a restarted agent could load outdated
+            // permissions.
             if access_revision != saved_access_revision || saved_at + interval <= now {
                 saved_access_revision = access_revision;
                 saved_data_revision = data_revision;
@@ -375,8 +353,7 @@ impl CacheStore {
         }
     }
 
-    /// Writes the data that this agent mirrors from the servers to the cache file. A failure is
-    /// ignored, because the file is only a cache.
+    /// Writes the views to the cache file. A failure is ignored, because the file is only a cache.
     pub async fn save(&self) {
         let Some(file) = self.config.data_dir.as_ref().map(|dir| dir.join(FILE)) else {
             return;
@@ -388,9 +365,8 @@ impl CacheStore {
             heard: last_heard,
             ..
         } = self.link.context();
-        // Take a copy of the cache to write to disk. The copy records when each entry was last
-        // known to be current. For the entries that a server is streaming updates to, that is when
-        // the server's last message arrived. So `save` needs the age of that message.
+        // A view that a server is streaming to was last known to be current when that server's last
+        // message arrived.
         let saved = self
             .lock()
             .cache

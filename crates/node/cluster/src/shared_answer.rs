@@ -24,16 +24,15 @@ use crate::{ClusterError, Contact};
 #[derive(Debug)]
 pub struct SharedAnswer {
     answer: CountedAnswer,
-    /// This answer as cached HTTP response bodies, with one slot for each output format, such as
-    /// compact JSON or gzipped JSON.
+    /// The encodings for the HTTP API, by form: the number of an output format, such as compact
+    /// JSON or gzipped JSON.
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
     /// On a client agent: whether the server that sent this answer knew a leader, and how long ago
     /// it had heard from the leader.
     contact: Option<Contact>,
-    /// This answer serialised for protocols other than HTTP, as pairs of a format's name and the
-    /// cached bytes. A lookup does not take the `encoder` lock, so it never waits while another
-    /// format is being serialised.
+    /// The encodings for protocols other than HTTP, by name. A lookup does not take the `encoder`
+    /// lock, so it does not wait while another encoding is made.
     named: RwLock<Vec<(Box<str>, Bytes)>>,
     /// Locked while a request encodes this answer, so that concurrent requests do not repeat the
     /// work.
@@ -127,17 +126,15 @@ impl SharedAnswer {
         self.answer.answer()
     }
 
-    /// True if this answer is already cached in the output format `form`. The HTTP API assigns a
-    /// number to each of its formats.
+    /// True if this answer is already encoded in the HTTP output format with the number `form`.
     pub fn is_encoded(&self, form: usize) -> bool {
         self.encodings
             .get(form)
             .is_some_and(|cell| cell.get().is_some())
     }
 
-    /// Returns this answer as an HTTP response body, and calls `render` to build the body if it is
-    /// not cached yet. `form` is the number of the output format, such as compact JSON or gzipped
-    /// JSON. Formats with a number of `FORMS` or more are never cached.
+    /// Returns this answer in the HTTP output format with the number `form`, and calls `render` if
+    /// it is not cached yet. Numbers of `FORMS` or more are never cached.
     pub fn encoded(&self, form: usize, render: impl FnOnce(&Answer) -> Bytes) -> Bytes {
         let Ok(bytes) = self.try_encoded(form, |answer| Ok::<_, Infallible>(render(answer)));
         bytes

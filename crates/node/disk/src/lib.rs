@@ -27,19 +27,19 @@ use tribune_storage::{Disk, DiskError, ballast};
 
 pub use self::lock::{DirLock, LockError};
 
-/// A new file is written to its full length when it is created, so that later writes need not
-/// allocate disk blocks. This is the size of each of those initial writes: one memory page.
+/// The size of each write that prefills a new file: one memory page.
 ///
 /// Do not increase it. The kernel keeps the bytes of one write together as one piece of the page
 /// cache, and changing a single byte later takes time in proportion to the size of that piece.
 const PREFILL_BYTES: usize = 4 << 10;
-/// While a large new file is written to its full length in advance, it is synced after this many
-/// bytes. The number is small because a sync of the Raft log must wait for a sync in progress.
+/// A large file is synced after this many bytes of prefilling. The number is small because a sync
+/// of the Raft log must wait for a sync in progress.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
-/// A new file is written to its full length when it is created. One big sync at the end of that
-/// would hold up the syncs of the Raft log, so a large file is synced in steps of
-/// `PREFILL_SYNC_BYTES`. Files up to this length are small enough not to need those steps.
+/// Files up to this length are too small to need syncs while they are prefilled.
 const PREFILL_UNSYNCED_BYTES_MAX: u64 = 4 * PREFILL_SYNC_BYTES;
+/// The minimum length of a file that somebody else has truncated. No file reaches it, so the file
+/// stays reported even if it is restored from a copy, which would lack the last writes.
+const LEN_MIN_AFTER_TRUNCATION: u64 = u64::MAX;
 /// The multiplier of the 128-bit PCG generators, which gives the longest period.
 const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
 
@@ -62,11 +62,8 @@ struct Shared {
 struct OpenFile {
     file: Arc<File>,
     path: PathBuf,
-    /// The length that this file must at least have, given what we have written to it. If the file
-    /// is shorter, another process has truncated it.
-    ///
-    /// Once that has happened, this is set to `u64::MAX`, so that the check keeps failing even if
-    /// the file grows again. `Disk::truncate` sets a real length again.
+    /// The length that this file must at least have, given what was written to it. Once the file is
+    /// found shorter, this is `LEN_MIN_AFTER_TRUNCATION` until `Disk::truncate` sets a real length.
     len_min: u64,
 }
 
@@ -78,9 +75,7 @@ impl OpenFile {
             .as_ref()
             .is_ok_and(|status| status.len < self.len_min);
         if is_truncated {
-            // Somebody else has truncated the file. Make every later check fail too: the file might
-            // regain its length by being restored from a copy, but would lack the last writes.
-            self.len_min = u64::MAX;
+            self.len_min = LEN_MIN_AFTER_TRUNCATION;
             return false;
         }
         is_same_file(at_path, opened)
@@ -222,9 +217,7 @@ impl FileDisk {
             DiskError::NotFound { .. } => DiskError::Removed,
             other => other,
         })?;
-        // Next, `prefill` writes the new file to its full length. That is slow, and must not block
-        // other threads that need the map of open files. So add the file to the map now, and
-        // release the map's lock before writing.
+        // Prefilling is slow, so add the file to the map and release the map's lock first.
         let file = Arc::new(file);
         let open = OpenFile {
             file: Arc::clone(&file),
@@ -350,9 +343,8 @@ impl Disk for FileDisk {
         let mut files = self.files();
         let renamed = fs::rename(self.path(from), self.path(to));
         renamed.map_err(|error| translate("rename", from, &error))?;
-        // Update the map of open files. The rename has replaced any file that had the name `to`, so
-        // that file's handle must not stay in the map. Overwrite it with the handle of `from` if
-        // that file is open, and remove it otherwise.
+        // The rename has replaced any file named `to`, so that file's handle must not stay in the
+        // map.
         match files.remove(from) {
             Some(open) => files.insert(
                 to.to_owned(),

@@ -24,6 +24,12 @@ use tribune_sorted::SortedMap;
 use super::log::Log;
 use super::streams;
 
+/// The size of the buffer for one packet, which holds the largest possible UDP datagram.
+const PACKET_BYTES_MAX: usize = 1 << 16;
+/// The size of the kernel's receive buffer. It must hold the packets that a large pool sends while
+/// the gossip thread is not running.
+const RECEIVE_BUFFER_BYTES: usize = 2 << 20;
+
 /// A request from another part of this agent to the gossip thread.
 #[derive(Debug)]
 pub(super) enum Request {
@@ -140,10 +146,8 @@ impl Driver {
             let deadline = self.started_at + self.pool.next_deadline();
             tokio::select! {
                 biased;
-                // `biased` polls the branches in order, and this branch comes first so that a
-                // change to the gossip encryption keys is applied before any other work. When
-                // another agent asks us to change a key, the change is thus in effect before we
-                // send our confirmation.
+                // Key changes come first, so that a change is in effect before this agent confirms
+                // it to the agent that asked.
                 Ok(()) = keyring.changed() => {
                     let keyring = keyring.borrow_and_update().clone();
                     self.step(Input::SetKeyring(keyring));
@@ -331,9 +335,3 @@ impl Driver {
         }
     }
 }
-
-/// The size of the buffer for one packet, which holds the largest possible UDP datagram.
-const PACKET_BYTES_MAX: usize = 1 << 16;
-/// The size of the kernel's receive buffer. It must hold the packets that a large pool sends while
-/// the gossip thread is not running.
-const RECEIVE_BUFFER_BYTES: usize = 2 << 20;

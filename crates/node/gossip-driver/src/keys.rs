@@ -1,5 +1,8 @@
 //! Lists and changes the gossip keys of whole pools, and stores this agent's keys on disk.
 //!
+//! `carry_out` sends an operator's request to all members, and sums up their answers in a report.
+//! On each member, `serve` applies the request to the local keyring, and answers.
+//!
 //! Invariants: an agent saves a change before it confirms it. A key is made primary or removed only
 //! if every live member has just shown that it can do so, because otherwise the pool would split.
 
@@ -26,10 +29,8 @@ use super::driver::Request;
 
 /// The maximum number of nodes for which a report includes an error message.
 const MESSAGES_MAX: usize = 100;
-/// When an operator asks to install, use or remove a gossip key, at most this many bytes of the key
-/// are sent to the pool's members, so that the request fits into a packet. The limit is longer than
-/// any valid key. So a valid key arrives whole, and the members still reject an overlong key as
-/// invalid.
+/// A key is cut to this length, so that its request fits into a packet. That is longer than any
+/// valid key, so the members still reject an overlong key as invalid.
 const SENT_KEY_BYTES_MAX: usize = 33;
 
 /// This agent's keyring for one pool, and the means to query the keyrings of the other members.
@@ -68,16 +69,13 @@ impl PoolKeys {
             if is_awaited {
                 answers.insert(node, Some(answer));
             }
-            // The keyring request was not sent to any other agent. So the answer that just arrived
-            // is this agent's own, and there are no more to wait for.
             if is_local_only {
                 return answers;
             }
         }
 
-        // The query has timed out. Record `None` for each member that has not answered, so that the
-        // operator sees who is missing. Skip members that have failed or left in the meantime,
-        // because no answer can be expected from them.
+        // After the timeout, report the silent members, except those that have failed or left in
+        // the meantime.
         for node in unanswered.intersection(&self.live_members()) {
             answers.insert(node.clone(), None);
         }
@@ -108,8 +106,6 @@ pub async fn carry_out(pools: &[(bool, &PoolKeys)], request: &KeyringRequest) ->
         let encoded_key = STANDARD.encode(key);
         let received_lists = lists.iter_mut().flat_map(Answers::values_mut).flatten();
         for list in received_lists {
-            // `list` is one member's reply to the `List` request above. Work out from it whether
-            // `action` would fail on that member, and store the predicted error in the reply.
             list.failure = predict_failure(action, &encoded_key, list);
         }
         let predictions = reports(pools, lists);
@@ -154,10 +150,8 @@ fn reports(pools: &[(bool, &PoolKeys)], answers: Vec<Answers>) -> Vec<PoolReport
 /// Returns the error that a member would report for `action`, judging by its list of keys.
 fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
     if let Some(message) = &list.failure {
-        // Before changing the gossip keys, we ask each member to list its keys, to find out whether
-        // the change would succeed everywhere. This member could not even list them, so predict
-        // that the change would fail there with the same error. An empty keyring has one error
-        // message for listing and another for changing, so translate that one.
+        // A member that cannot list its keys would fail to change them too. Only the error for an
+        // empty keyring differs between listing and changing.
         return match KeyError::decode(message) {
             Some(KeyError::Empty) => Some(KeyError::NothingToModify.to_string()),
             _ => Some(message.clone()),
@@ -199,9 +193,7 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
                 primary_key,
                 ..
             }) => {
-                // Count how many members have each key. Limit the number of keys taken from each
-                // member, so that a member that sends a huge list cannot bloat the result. The
-                // limit is generous: it is twice the capacity of a Tribune agent's keyring.
+                // Cap the keys per member, so that one with a huge list cannot bloat the report.
                 for key in member_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();

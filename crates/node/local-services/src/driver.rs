@@ -86,10 +86,9 @@ impl Driver {
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut heartbeat_write = TaskSet::default();
         loop {
-            // The agent periodically writes a timestamp to disk, the heartbeat. At the next start,
-            // it restores the saved results of health checks only if that timestamp is recent.
-            // After a long downtime, the saved results are outdated. No heartbeat may be written
-            // until they have been removed from disk, or the next start would take them for recent.
+            // The heartbeat is a timestamp on disk. If it is recent, the next start restores the
+            // saved check results. So none may be written until outdated results have been removed
+            // from disk.
             let is_heartbeat_wanted = self.disk.is_some() && self.core.may_write_heartbeat();
             let deadline = self.core.next_deadline().map(|at| self.began + at);
             let far_future = self.began + Duration::from_secs(u64::from(u32::MAX));
@@ -161,9 +160,8 @@ impl Driver {
         }
     }
 
-    /// Two agents may be given the same node name by mistake. Passes the other agent's address to
-    /// the `AgentCore` state machine, which then stops writing to the catalog. Passes `None` if
-    /// gossip has found no duplicate.
+    /// Tells `AgentCore` the address of another agent that has this node's name, or that there is
+    /// none. While there is one, the core writes nothing to the catalog.
     fn report_name_holder(&mut self, holder: &mut watch::Receiver<Option<SocketAddr>>) {
         let address = holder
             .borrow_and_update()
@@ -195,15 +193,14 @@ impl Driver {
         }
     }
 
-    /// Passes one event to `AgentCore`, the state machine that manages this agent's services and
-    /// checks. Then performs the I/O that `AgentCore` asks for in response.
+    /// Passes one input to `AgentCore`, and carries out the effects that it returns.
     fn step(&mut self, input: Input) {
         for effect in self.core.step(self.began.elapsed(), input) {
             self.perform(effect);
         }
         if !self.core.has_denied_items() {
-            // ACLs deny none of this agent's registrations, so set `denied` to false. `take`
-            // returns the old value, so receivers are woken only if the value has changed.
+            // Clear the flag. `take` returns its old value, so receivers are woken only by a
+            // change.
             self.denied.send_if_modified(std::mem::take);
         }
     }
@@ -293,12 +290,11 @@ impl Driver {
     /// denial or is normal at startup, when there may be no leader or token yet.
     fn propose(&mut self, command: Command) {
         let cluster = self.cluster.clone();
-        // `self.core` built `command`, and has also chosen the ACL token with which to send it. The
-        // token depends on which services and checks the command writes.
+        // The ACL token depends on which services and checks the command writes.
         let caller = self.core.caller_of_write();
         let is_starting = self.is_starting();
         let awaits_token = self.awaits_token.clone();
-        let was_denied_before = self.core.is_repeating_denied();
+        let repeats_denied_write = self.core.is_repeating_denied();
         self.running.spawn(boxed(async move {
             let is_starting_without_token = is_starting && caller.is_anonymous();
             let write = Write {
@@ -329,7 +325,7 @@ impl Driver {
                     }
                     WriteResult::Denied
                 }
-                Err(ClusterError::Denied(_)) if was_denied_before => WriteResult::Denied,
+                Err(ClusterError::Denied(_)) if repeats_denied_write => WriteResult::Denied,
                 Err(ClusterError::Denied(denial)) => {
                     warn!(
                         why = %denial,
@@ -433,6 +429,7 @@ impl Driver {
     }
 }
 
+/// Converts the catalog's entry for this node. The snapshot is empty if there is no entry.
 fn snapshot(found: &[NodeInfo]) -> CatalogSnapshot {
     let Some(info) = found.first().cloned() else {
         return CatalogSnapshot::default();

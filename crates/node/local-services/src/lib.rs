@@ -43,6 +43,14 @@ pub use self::alias_checks::NodeWatches;
 pub use self::checks_by_service::ChecksByService;
 use self::driver::Driver;
 
+/// The memory limit for records of removed services, which serve only for diagnostics. It is enough
+/// for several hundred records.
+const REMOVED_BYTES_MAX: usize = 64 << 10;
+
+/// The capacity of the queue of requests to the task that manages this agent's services and checks.
+/// It is large enough to hold a request from every connection that a single client may open.
+const MESSAGES_MAX: usize = 1024;
+
 /// Runs probes, which are single runs of a health check. The crate `agent` implements it.
 pub trait Prober: Send + Sync + 'static {
     /// Runs the probe once. It ends within the request's timeout.
@@ -358,11 +366,3 @@ impl LocalRows {
         }
     }
 }
-
-/// The memory limit for records of removed services, which serve only for diagnostics. It is enough
-/// for several hundred records.
-const REMOVED_BYTES_MAX: usize = 64 << 10;
-
-/// The capacity of the queue of requests to the task that manages this agent's services and checks.
-/// It is large enough to hold a request from every connection that a single client may open.
-const MESSAGES_MAX: usize = 1024;

@@ -16,6 +16,16 @@ use socket2::{Domain, SockRef, Socket, Type};
 use super::interfaces;
 use super::tcp::lengthen_backlog;
 
+/// The values of `may_reuse`, which says whether a socket is bound with `SO_REUSEADDR`.
+const WITH_REUSE: bool = true;
+const WITHOUT_REUSE: bool = false;
+/// The timeout for probing a local port. A local connection succeeds or fails at once, unless a
+/// firewall drops the attempt.
+const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
+/// The size of `sun_path`, without its terminating zero. Source: unix(7) of Linux, unix(4) of
+/// macOS.
+const UNIX_PATH_BYTES_MAX: usize = if cfg!(linux_forms) { 107 } else { 103 };
+
 /// Listens for TCP.
 ///
 /// # Errors
@@ -132,10 +142,9 @@ fn with_both_families<T>(
     if address.is_ipv6() || !address.ip().is_unspecified() {
         return open(address);
     }
-    // The code below tries a dual-stack socket, and falls back to IPv4 alone if that fails. Before
-    // that, fail if the port is in use for IPv4. Otherwise, a previous process could make the first
-    // bind fail, and then exit in time for the second to succeed. This process would end up without
-    // IPv6 for no reason.
+    // Fail first if the port is in use for IPv4. Otherwise a previous process could make the
+    // dual-stack bind fail, and then exit in time for the IPv4 fallback to succeed. This process
+    // would end up without IPv6 for no reason.
     drop(open(address)?);
     let dual_stack_error = match open((Ipv6Addr::UNSPECIFIED, address.port()).into()) {
         Ok(dual_stack) => return Ok(dual_stack),
@@ -203,10 +212,8 @@ fn bind_alone(
         // they then do not keep its successor from binding the port.
         Ok(socket) => socket.set_reuse_address(true).map(|()| socket),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            // The port is in use, either by another listener or only by lingering connections. If
-            // even a bind with `SO_REUSEADDR` fails, give up at once. Otherwise, `is_served`
-            // connects to the port to find out whether there is a listener. Close the trial socket
-            // before that, or the connection could go to the trial socket instead.
+            // `is_served` connects to the port, to tell a listener from lingering connections.
+            // Close this trial socket first, or it could get that connection.
             drop(bind(WITH_REUSE)?);
             if is_served() {
                 Err(error)
@@ -262,16 +269,6 @@ fn bind_once(
     socket.bind(&address.into())?;
     Ok(socket)
 }
-
-/// The values of `may_reuse`, which says whether a socket is bound with `SO_REUSEADDR`.
-const WITH_REUSE: bool = true;
-const WITHOUT_REUSE: bool = false;
-/// The timeout for probing a local port. A local connection succeeds or fails at once, unless a
-/// firewall drops the attempt.
-const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
-/// The size of `sun_path`, without its terminating zero. Source: unix(7) of Linux, unix(4) of
-/// macOS.
-const UNIX_PATH_BYTES_MAX: usize = if cfg!(linux_forms) { 107 } else { 103 };
 
 #[cfg(test)]
 mod tests {

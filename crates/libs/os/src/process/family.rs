@@ -1,13 +1,12 @@
-//! Signals and waits for a program together with all processes that it has started. The program
-//! alone is not enough: a shell may exit before its children, and does not forward signals to them.
+//! Signals and waits for a child program together with all processes that it has started. The
+//! program alone is not enough: a shell may exit before its children, and does not forward signals.
 //!
-//! Usually the program gets a process group of its own. If it reads the terminal, that group moves
-//! to the foreground, and Ctrl-C no longer reaches this process (`hides_interrupts`). After the
-//! program's exit, `was_interrupted` and `interrupt` then tell whether there was a Ctrl-C.
+//! `Tracking` finds those processes in one of two ways, which also decides who gets a Ctrl-C:
 //!
-//! An ordinary Linux build (`linux_forms`) avoids that, because it can adopt orphans. A program
-//! that reads the terminal stays in this process's group, so Ctrl-C reaches both
-//! (`shares_interrupts`). Its processes are found as the descendants of this process.
+//! - `Groups`, the usual way: the program gets a process group of its own. If it reads the
+//!   terminal, that group moves to the foreground, and Ctrl-C no longer reaches this process.
+//! - `Descendants`, for a program that reads the terminal in an ordinary Linux build
+//!   (`linux_forms`): the program stays in this process's group, so Ctrl-C reaches both.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -35,9 +34,8 @@ const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// A running program, together with all processes that it has started.
 pub struct Processes {
     tracking: Tracking,
-    /// True once this process has sent SIGINT or SIGQUIT ([`KEYBOARD_SIGNALS`]) to the child
-    /// program. If the child then dies of such a signal, that does not show that the user has
-    /// pressed a key such as Ctrl-C.
+    /// True once this process has sent SIGINT or SIGQUIT to the child program. The child's death by
+    /// such a signal then does not show that the user has pressed a key.
     has_sent_interrupt: AtomicBool,
 }
 
@@ -106,8 +104,7 @@ impl Processes {
     pub fn include_detached(&self, adoption: &Adoption) {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.include_detached(adoption),
-            // There is nothing to do in this mode. Signals already go to all descendants of this
-            // process, and that includes any daemons that the child program has started.
+            // Signals already go to all descendants of this process, including daemons.
             #[cfg(linux_forms)]
             Tracking::Descendants { .. } => {}
         }
@@ -120,9 +117,6 @@ impl Processes {
         if let Some(loan) = self.loan() {
             loan.end();
         }
-        // Wait until no process of the child program is left. `poll` also has a side effect: if one
-        // of those processes has exited without forwarding a SIGINT or SIGTERM to its own children,
-        // `poll` sends the signal to those children.
         while self.poll() {
             sleep(POLL_INTERVAL).await;
         }
@@ -155,20 +149,17 @@ impl Processes {
         !matches!(self.tracking, Tracking::Groups(..))
     }
 
-    /// Returns true if this process lets the child program become the terminal's foreground job.
-    /// While the child is in the foreground, Ctrl-C reaches only the child. So the caller cannot
-    /// rely on its own signal handlers to learn that the user has interrupted the child.
+    /// Returns true if the child program may become the terminal's foreground job. Ctrl-C then
+    /// reaches only the child, so the caller's own signal handlers do not learn of it.
     pub fn hides_interrupts(&self) -> bool {
         self.loan().is_some()
     }
 
-    /// Returns true if the child program's exit status suggests that the user stopped it with
-    /// Ctrl-C or Ctrl-\. This process does not receive those keys while the child is in the
-    /// terminal's foreground, so it has to infer them.
+    /// Guesses from the child program's exit status whether the user stopped it with Ctrl-C or
+    /// Ctrl-\ while it had the terminal. An exit code such as 130 counts too.
     ///
-    /// The result is only a guess, because an exit code such as 130 counts too. Use it only to
-    /// clean up the child's remaining processes. Before signalling anything else, such as the
-    /// script that runs this process, use the stricter method `interrupt`.
+    /// Use this guess only to clean up the child's remaining processes. Before signalling anything
+    /// else, use the stricter method `interrupt`.
     pub fn was_interrupted(&self, status: ExitStatus) -> bool {
         // Shells and many other programs exit with 128 plus the number of the signal.
         let signal = status.signal().or(status.code().map(|code| code - 128));
@@ -190,8 +181,7 @@ impl Processes {
         if !self.loan()?.is_in_use() {
             return None;
         }
-        // If this process has sent SIGINT or SIGQUIT to the child itself, that may be what killed
-        // the child. Do not report it as a key press by the user.
+        // A signal that this process has sent to the child is not a key press by the user.
         if self.has_sent_interrupt.load(Ordering::Relaxed) {
             return None;
         }
@@ -208,9 +198,8 @@ impl Processes {
 
     /// Returns true while the child program or any of its descendants is running.
     ///
-    /// This may also send signals. If a descendant runs in its own process group, `send` does not
-    /// give it a SIGINT or SIGTERM, but relies on the descendant's parent to forward the signal. If
-    /// that parent has exited since, this function sends the signal to the group directly.
+    /// This also delivers a SIGINT or SIGTERM to each process group whose parent was expected to
+    /// forward that signal, but has exited.
     fn poll(&self) -> bool {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.poll(),

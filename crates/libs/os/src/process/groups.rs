@@ -1,9 +1,11 @@
-//! Decides which process groups belong to a program, and which of them get a signal.
+//! Decides which process groups belong to a child program, and which of them get a signal. This
+//! file makes no system calls: it works on a `Table`, a listing of all processes by id.
 //!
-//! A child program can span several process groups, because `timeout`, an interactive shell and
-//! Tribune itself start programs in new ones. A process in another session has left on purpose, and
-//! belongs to the program only after [`Groups::include_detached`]. This file makes no system calls:
-//! it works on a `Table`, which is a listing of all processes by id.
+//! A program can span several groups, because `timeout`, an interactive shell and Tribune itself
+//! start programs in new ones. `extend` finds those groups. A process in another session has left
+//! on purpose, as a daemon does, and counts only after [`Groups::include_detached`]. `recipients`
+//! withholds a signal from a group whose parent can forward it. If that parent exits, `take_missed`
+//! returns the withheld SIGINT or SIGTERM for direct delivery.
 //!
 //! Invariant: the group of this process is never one of the program's groups.
 
@@ -21,9 +23,8 @@ const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
 
 #[derive(Default)]
 struct Group {
-    /// A SIGINT or SIGTERM that was not sent to this process group, because the parent of one of
-    /// its members was expected to forward it. The signal is kept so that it can still be sent if
-    /// that parent exits and the group lives on.
+    /// A SIGINT or SIGTERM that was not sent to this process group, because its parent was expected
+    /// to forward it.
     withheld: Option<Signal>,
 }
 
@@ -32,22 +33,21 @@ pub(super) struct Groups {
     /// The id of the current process, which has started the child program.
     own_id: i32,
     /// The id of the process group in which the child program was started.
-    first: i32,
+    first_group: i32,
     /// The child program's process groups, by id.
     by_id: BTreeMap<i32, Group>,
-    /// Identifies the child program's descendants that have moved to another session, as daemons
-    /// do. This is `None` until `include_detached` is called. Until then, those processes do not
-    /// count as part of the program, and get no signals.
+    /// Identifies the child program's descendants in other sessions, such as daemons. `None` until
+    /// `include_detached` is called.
     adoption: Option<Adoption>,
 }
 
 impl Groups {
-    pub fn new(own_id: i32, first: i32) -> Groups {
+    pub fn new(own_id: i32, first_group: i32) -> Groups {
         let mut by_id = BTreeMap::new();
-        by_id.insert(first, Group::default());
+        by_id.insert(first_group, Group::default());
         Groups {
             own_id,
-            first,
+            first_group,
             by_id,
             adoption: None,
         }
@@ -71,7 +71,7 @@ impl Groups {
 
     /// True if the child program has a process group besides the one in which it was started.
     pub fn has_others(&self) -> bool {
-        self.by_id.keys().any(|group| *group != self.first)
+        self.by_id.keys().any(|group| *group != self.first_group)
     }
 
     /// Forgets the process groups for which `exists` returns false, because the system may reuse
@@ -84,19 +84,15 @@ impl Groups {
         self.by_id.retain(|group, _| exists(*group));
     }
 
-    /// Updates the set of process groups that belong to the child program. `table` lists all
-    /// processes on the machine.
-    ///
-    /// If a process in one of the recorded groups has started a process in a new group, that new
-    /// group is added. A group that is not in the current process's session has detached itself on
-    /// purpose, as a daemon does. It is removed, unless `include_detached` has been called.
+    /// Adds the process groups that members of the known groups have started. Removes the groups
+    /// that are in another session than this process, unless `include_detached` has been called.
     pub fn extend(&mut self, table: &Table) {
         let Some(this_process) = table.get(&self.own_id) else {
             return;
         };
 
         for entry in table.values() {
-            if !self.is_in_reach(*entry, *this_process) {
+            if !self.is_in_tracked_session(*entry, *this_process) {
                 self.by_id.remove(&entry.group);
             }
         }
@@ -114,10 +110,9 @@ impl Groups {
         }
     }
 
-    /// True if the Unix session of `process` allows it to be counted as part of the child program.
-    /// By default, `process` must be in the same session as Tribune's own process, `this_process`.
-    /// After `include_detached` has been called, any session is accepted.
-    fn is_in_reach(&self, process: Entry, this_process: Entry) -> bool {
+    /// True if `process` is in the same session as `this_process`, or if detached processes count
+    /// as part of the child program too.
+    fn is_in_tracked_session(&self, process: Entry, this_process: Entry) -> bool {
         self.includes_detached() || process.session == this_process.session
     }
 
@@ -125,7 +120,7 @@ impl Groups {
     fn find_new_groups(&self, table: &Table, this_process: Entry) -> BTreeSet<i32> {
         let mut new_groups = BTreeSet::new();
         for (id, entry) in table {
-            let is_candidate = self.is_in_reach(*entry, this_process)
+            let is_candidate = self.is_in_tracked_session(*entry, this_process)
                 && entry.group != this_process.group
                 && !self.contains(entry.group);
             if !is_candidate || !self.belongs_to_program(table, *id) {
@@ -145,13 +140,9 @@ impl Groups {
 
     /// Returns the child program's process groups to which `signal` should be sent now.
     ///
-    /// A group is left out if the process that started it is still alive and can forward the
-    /// signal. The group would otherwise get the signal twice, and many programs abandon their
-    /// cleanup at a second SIGTERM.
-    ///
-    /// That process might exit without forwarding a SIGINT or SIGTERM, and the group would then
-    /// keep running. So these two signals are recorded, and `take_missed` returns them later for
-    /// direct delivery.
+    /// A group is left out if its parent is alive and can forward the signal, because many programs
+    /// abandon their cleanup at a second SIGTERM. A withheld SIGINT or SIGTERM is recorded for
+    /// `take_missed`.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {
         let with_parent = self.groups_with_parent(table);
         let mut recipients = Vec::new();
@@ -167,12 +158,9 @@ impl Groups {
         recipients
     }
 
-    /// Returns the child program's process groups that still need a SIGINT or SIGTERM, each with
-    /// its signal. Each group is returned only once.
-    ///
-    /// `recipients` leaves out a group while the process that started it is alive, and expects that
-    /// process to forward the signal. If that process has exited and the group is still there, the
-    /// signal was probably not forwarded. Shells behave like that.
+    /// Returns, once, each process group whose parent has exited since a SIGINT or SIGTERM was
+    /// withheld from the group, together with that signal. The parent has probably not forwarded
+    /// it, as is usual for shells.
     pub fn take_missed(&mut self, table: &Table) -> Vec<(i32, Signal)> {
         let with_parent = self.groups_with_parent(table);
         let mut missed = Vec::new();
@@ -187,11 +175,8 @@ impl Groups {
         missed
     }
 
-    /// Returns true if the process `id` belongs to the child program, because one of its ancestors
-    /// is in one of the program's process groups.
-    ///
-    /// A daemon that the program has started may have lost those ancestors. If `include_detached`
-    /// has been called, this function returns true for such a daemon too.
+    /// Returns true if an ancestor of the process `id` is in one of the child program's groups.
+    /// After `include_detached`, a daemon of the program that has lost those ancestors counts too.
     fn belongs_to_program(&self, table: &Table, id: i32) -> bool {
         if let Some(adoption) = &self.adoption
             && adoption.includes(table, id)
@@ -206,11 +191,10 @@ impl Groups {
     }
 
     /// Returns the process groups that were started by a live process in another of the child
-    /// program's groups. We leave it to that process to forward signals, as `timeout` does for its
-    /// command. Signalling the group directly too could deliver a signal twice.
+    /// program's groups. That parent is expected to forward signals, as `timeout` does.
     ///
-    /// The group in which we started the child program is never included, because signalling it is
-    /// our own job. The result may contain groups that `self` does not track, which callers ignore.
+    /// The program's first group is left out, because this process must signal it itself. The
+    /// result may contain untracked groups, which callers ignore.
     fn groups_with_parent(&self, table: &Table) -> BTreeSet<i32> {
         let mut groups = BTreeSet::new();
         for entry in table.values() {
@@ -218,7 +202,7 @@ impl Groups {
                 continue;
             };
             let has_parent = parent.group != entry.group && self.contains(parent.group);
-            if has_parent && entry.group != self.first {
+            if has_parent && entry.group != self.first_group {
                 groups.insert(entry.group);
             }
         }

@@ -63,9 +63,7 @@ impl JobSignals {
 /// Lends the terminal to a program's process group. Dropping the loan takes the terminal back.
 pub(super) struct TerminalLoan {
     group: Pid,
-    /// The task that handles Ctrl-Z. When the child program that has the terminal is suspended, the
-    /// task suspends this process too. When the shell continues this process, the task continues
-    /// the child.
+    /// The task that suspends and continues this process together with the child program.
     job_control: JoinHandle<()>,
     /// Makes this process ignore SIGTTIN and SIGTTOU. While the child program has the terminal,
     /// this process is a background job, and these signals would stop it if it used the terminal.
@@ -78,20 +76,16 @@ impl TerminalLoan {
     /// inherit that setting.
     pub fn start(group: Pid, groups: &FollowedGroups, signals: JobSignals) -> TerminalLoan {
         let _ignored = [Signal::TTIN, Signal::TTOU].map(TemporaryAction::ignore);
-        // Normally, the child program becomes the terminal's foreground job at once, so that it can
-        // read the keyboard. But if standard output is not a terminal, it may be piped to a pager
-        // that needs the keyboard itself. The child then stays in the background until it tries to
-        // use the terminal.
+        // If standard output is not a terminal, it may be piped to a pager that needs the keyboard.
+        // The child program then stays in the background until it tries to use the terminal.
         let job = Job {
             first_group: group,
             groups: groups.clone(),
             wants_terminal: io::stdout().is_terminal(),
         };
         job.lend_terminal();
-        // The child program is already running. If it tried to read the terminal before it became
-        // the foreground job, the system has stopped it. So send SIGCONT to its process group. Do
-        // that immediately, because a later SIGCONT could undo a Ctrl-Z that the user has typed
-        // meanwhile.
+        // The system has stopped the child program if it read the terminal before it was in the
+        // foreground. Continue it immediately, because a later SIGCONT could undo a Ctrl-Z.
         let _ = kill_process_group(group, Signal::CONT);
         TerminalLoan {
             group,
@@ -125,10 +119,8 @@ impl Drop for TerminalLoan {
 pub struct Interrupt(pub(super) Signal);
 
 impl Interrupt {
-    /// Forwards the SIGINT or SIGQUIT that has killed the child program to this process's own
-    /// process group, and then exits. The terminal sent that signal only to the child. Without
-    /// forwarding, a script or pipeline that runs this process would continue despite the user's
-    /// Ctrl-C.
+    /// Forwards the SIGINT or SIGQUIT to this process's own group, and then exits, so that a script
+    /// or pipeline that runs this process stops too.
     ///
     /// Source: "Signals" in the manual of Bash.
     pub fn pass_on(self) -> ! {
@@ -167,43 +159,34 @@ impl Job {
                 Some(()) = signals.child_changed.recv() => self.stop_signal(),
                 Some(()) = signals.stop_requested.recv() => Some(Signal::TSTP),
                 () = sleep(GROUP_SCAN_INTERVAL) => {
-                    // Record any process groups that the child process has created since the last
-                    // scan.
                     self.groups.note();
                     None
                 }
             };
             let Some(stop) = stop else { continue };
-            // The child was stopped by the signal `stop`. Anything other than SIGTSTP is SIGTTIN or
-            // SIGTTOU, which means that the child tried to use the terminal from the background.
-            // Remember that, so that the child is put in the foreground from now on whenever
-            // possible.
-            let has_tried_terminal = stop != Signal::TSTP;
-            self.wants_terminal |= has_tried_terminal;
-            // If the child stopped because it needs the terminal, it can continue at once, provided
-            // that this process or the child is in the foreground. In every other case, suspend
-            // this process too, so that the user's shell sees the whole job as stopped.
-            let is_terminal_available =
-                is_in_foreground(getpgrp()) || is_in_foreground(self.first_group);
-            let can_continue = has_tried_terminal && is_terminal_available;
-            if !can_continue {
-                // This call stops our own process. It returns when the user's shell resumes us, for
-                // example after `fg`.
-                self.suspend(stop);
-            }
-            self.resume();
-            // `suspend` above should stop this process together with the child, until the user's
-            // shell continues both. If no shell controls this process, the system ignores the stop,
-            // and `suspend` returns at once. The resumed child then tries to use the terminal and
-            // stops again. This pause keeps that from becoming a busy loop.
+            self.handle_stop(stop);
+            // If no shell controls this process, the system ignores its suspension. The resumed
+            // child then tries to use the terminal and stops again, so pause to avoid a busy loop.
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Returns why the child program is stopped, or `None` if it has not stopped. SIGTTIN or
-    /// SIGTTOU means that it tried to use the terminal from the background. The caller handles
-    /// every other stop like a Ctrl-Z, so SIGTSTP is returned for all of those. This function does
-    /// not reap the child.
+    /// Continues the child program after the signal `stop`: at once if the child only needs the
+    /// terminal and can have it, and otherwise when the user's shell continues this process.
+    fn handle_stop(&mut self, stop: Signal) {
+        let has_tried_terminal = [Signal::TTIN, Signal::TTOU].contains(&stop);
+        self.wants_terminal |= has_tried_terminal;
+        let is_terminal_available =
+            is_in_foreground(getpgrp()) || is_in_foreground(self.first_group);
+        let can_continue = has_tried_terminal && is_terminal_available;
+        if !can_continue {
+            self.suspend(stop);
+        }
+        self.resume();
+    }
+
+    /// Returns SIGTTIN or SIGTTOU if the child program was stopped for using the terminal, SIGTSTP
+    /// for any other stop, and `None` if it has not stopped. Does not reap the child.
     fn stop_signal(&self) -> Option<Signal> {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
         let Ok(Some(status)) = waitid(WaitId::Pid(self.first_group), options) else {
@@ -218,8 +201,7 @@ impl Job {
 
     /// Stops the program and this process. Returns when the shell continues them with `fg` or `bg`.
     fn suspend(&self, stop: Signal) {
-        // Suspend all of the child program's processes with SIGSTOP. The Ctrl-Z alone is not
-        // enough, because a process may ignore it, and because it reaches only the foreground
+        // Ctrl-Z alone is not enough: a process may ignore it, and it reaches only the foreground
         // process group.
         self.groups.send(Signal::STOP);
         take_back(self.first_group);

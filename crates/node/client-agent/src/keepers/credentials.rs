@@ -35,31 +35,26 @@ use crate::cache_file;
 const FILE: &str = "keeper-note.bin";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The size limit for the two short messages that one client agent sends to another. The first
-/// proves that a server has authorized the agent to connect, and the second asks for a service's
-/// instances.
+/// The size limit for the two short messages between agents: the signed note, and the request for a
+/// service's instances.
 pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
-/// During a server outage, a client agent can fetch a service's instances from another client
-/// agent. Both agents need these credentials to authenticate each other.
+/// What an agent and a keeper each need to authenticate the other.
 #[derive(Serialize, Deserialize)]
 pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
-    /// A server's statement that this agent, identified by `certificate`, may exchange cached
-    /// service instances with other client agents. The agent presents it on each connection to one
-    /// of them. The statement has an expiry time.
+    /// A server's statement that the holder of `certificate` may exchange services with other
+    /// agents until an expiry time.
     pub note: Note,
-    /// A server's signature over `note`, the statement that this agent may connect to other client
-    /// agents. Those agents verify the signature to make sure that a server really issued the
-    /// statement.
+    /// A server's signature over `note`, which the other agent verifies.
     signature: Bytes,
     pub servers: ServerKeys,
 }
 
 impl KeeperCredentials {
-    /// Loads this agent's credentials for connecting to other client agents, which it saved before
-    /// its last restart. Returns `None` if the file cannot be read.
+    /// Loads the credentials that this agent saved before its restart. Returns `None` if the file
+    /// cannot be read.
     pub fn load(data_dir: &Path) -> Option<KeeperCredentials> {
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX)
     }
@@ -69,12 +64,8 @@ impl KeeperCredentials {
         let _ = std::fs::remove_file(data_dir.join(FILE));
     }
 
-    /// Obtains the credentials that this agent needs to exchange cached services with other client
-    /// agents during a server outage.
-    ///
-    /// Creates a self-signed certificate, and asks a server to sign a permit (a `Note`) for it. The
-    /// other agents accept the certificate only together with that permit. Saves both in
-    /// `data_dir`.
+    /// Creates a self-signed certificate, asks a server to sign a note for it, and saves the
+    /// resulting credentials in `data_dir`.
     pub async fn request(
         agent: &dyn Cluster,
         caller: Caller,
@@ -166,10 +157,8 @@ impl KeeperCredentials {
         })
     }
 
-    /// Authenticates both sides of a connection, which the TLS handshake does not do because it
-    /// accepts any certificate. Each side sends its `Note`, a server-signed statement that contains
-    /// the hash of its certificate. Fails unless the peer's note is valid and matches the
-    /// certificate from the handshake.
+    /// Authenticates both sides of a TLS connection by exchanging their server-signed notes. Fails
+    /// unless the peer's note is valid for the certificate from the handshake.
     async fn exchange_notes(
         &self,
         mut stream: TlsStream<TcpStream>,
@@ -190,13 +179,11 @@ impl KeeperCredentials {
         }
     }
 
-    /// Returns true if `note`, the permit that another agent has presented, is valid. It must name
-    /// that agent's `certificate`, must not have expired, and must be signed by a server.
+    /// Returns true if another agent's `note` names that agent's `certificate`, has not expired,
+    /// and is signed by a server.
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
-        // A `Note` is a server's signed statement that an agent may exchange cached services with
-        // other agents. `self.note` is ours, and `note` is the peer's. `is_checked` means that the
-        // server verified the agent's ACL token, which it does only with ACLs enabled. So if our
-        // note has that flag, the cluster uses ACLs, and a note from a time without ACLs must not
+        // `is_checked` means that a server verified the agent's ACL token. If this agent's own note
+        // has that flag, the cluster uses ACLs, and a peer's note from a time without ACLs must not
         // grant access.
         let lacks_acl_check = self.note.is_checked && !note.is_checked;
         note.certificate == hash(certificate)

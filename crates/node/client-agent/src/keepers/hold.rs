@@ -30,24 +30,17 @@ use super::ask::Keepers;
 use super::credentials;
 use super::credentials::SHORT_BYTES_MAX;
 
-/// The shortest time between two queries for the names of all services. This agent uses the names
-/// to work out which services it must cache, so that other agents can fetch their instances during
-/// a server outage.
+/// The shortest time between two queries for the names of all services, from which a keeper works
+/// out its share.
 const NAMES_PAUSE: Duration = Duration::from_secs(1);
-/// The longest wait of the blocking query for the names of all services.
-///
-/// Some client agents cache service instances for others to use during a server outage, and divide
-/// the services among themselves. Each recomputes its share after this query returns. The shares
-/// also change when one of these agents joins or leaves, which does not make the query return. A
-/// short wait ensures that such a change is noticed soon.
+/// The longest wait of the blocking query for the names of all services. It is short because a
+/// keeper's share also changes when another keeper joins or leaves, which does not end the query.
 const NAMES_WAIT: Duration = Duration::from_secs(3);
 
 /// The most client agents that can fetch service instances from this agent at the same time.
 /// Further agents have to wait.
 const ASKERS_MAX: usize = 1024;
-/// During a server outage, other client agents fetch cached service instances from this agent. This
-/// is the time limit for serving one such request. The requesting agent gives up after this time
-/// anyway.
+/// The time limit for answering one agent, which gives up after this time anyway.
 const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The pause after a failure to accept a connection, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
@@ -69,8 +62,7 @@ impl Keeper {
         self.keepers.pass.load().is_some()
     }
 
-    /// Keeps an up-to-date copy of the services that this agent must store for other agents to use
-    /// during a server outage. The services are divided among all live agents that have this role.
+    /// Keeps an up-to-date view of each service that is assigned to this keeper.
     pub async fn hold(&self, agent: &dyn Cluster, tokens: &watch::Receiver<AgentTokens>) {
         let mut names_index = Index(0);
         let mut held = SortedSet::<FeedTopic>::new();
@@ -87,11 +79,10 @@ impl Keeper {
                 ..Read::stale(&caller)
             };
             let names = agent.read(query::services(), read).await;
-            // Change which services this agent caches for other agents only while there is a
-            // leader. Without a leader, it could drop the services that it has, and then be unable
+            // Without a leader, this keeper could drop the services that it has, and then be unable
             // to fetch their replacements.
-            let may_hold = self.has_credentials() && agent.contact().known_leader;
-            if may_hold && let Ok(names) = names {
+            let may_change_share = self.has_credentials() && agent.contact().known_leader;
+            if may_change_share && let Ok(names) = names {
                 names_index = names.shared().answer().index;
                 let living = self.keepers.living.load_full();
                 let is_assigned = |name: &&ServiceName| {
@@ -117,8 +108,7 @@ impl Keeper {
         }
     }
 
-    /// Counts the services whose instances this agent has cached, and could give to other client
-    /// agents if the servers became unreachable right now.
+    /// Counts the services that this keeper could hand to other agents right now.
     pub fn held_count(&self) -> usize {
         let living = self.keepers.living.load_full();
         let own_name = self.name();
@@ -131,8 +121,8 @@ impl Keeper {
                 .hand_out(name, own_name, living.keys().map(String::as_str))
                 .is_some()
         };
-        // Count each service only once. The cache holds a separate copy of a service for each set
-        // of ACL permissions, so `topics()` can yield the same service several times.
+        // Count each service once, although the cache has a view of it for each set of ACL
+        // permissions.
         views
             .topics()
             .filter(is_held)
@@ -188,10 +178,8 @@ impl Keeper {
         let mut stream = own_credentials.accept(socket).await?;
         let service: ServiceName = credentials::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();
-        // Look up the cached instances of `service`, to send them to the agent that asked. Each
-        // service is assigned to a few of the agents in `living`, which cache it in case the
-        // servers fail. `hand_out` returns `None` if the service is not currently assigned to this
-        // agent, because data left over from an earlier assignment may be outdated.
+        // `hand_out` returns `None` if the service is not assigned to this keeper, because a view
+        // left over from an earlier assignment may be outdated.
         let keeper_names = living.keys().map(String::as_str);
         let signed_list = self
             .store

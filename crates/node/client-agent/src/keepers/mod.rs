@@ -35,18 +35,15 @@ use crate::cache_file;
 use crate::keepers::credentials::KeeperCredentials;
 use crate::server_connection::Dialer;
 
-/// The file in the data directory with the last known addresses of the keepers. A keeper is a
-/// client agent that caches services for other agents to use during a server outage.
+/// The file in the data directory with the last known addresses of the keepers.
 const ADDRESSES_FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// How often an agent renews its `Note`, the server-signed statement with which it authenticates to
-/// other agents. Frequent renewal means that the note is far from expiry when the servers become
-/// unreachable.
+/// How often an agent renews its credentials. Frequent renewal means that they are far from expiry
+/// when the servers become unreachable.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_TIME: Duration = Duration::from_secs(1);
-/// A client agent needs credentials from a server to fetch cached services from other agents during
-/// an outage. If the server refuses to issue them, the agent waits this long before it asks again.
+/// How long an agent waits before it asks again for credentials that a server has refused.
 const REFUSED_RETRY_TIME: Duration = Duration::from_secs(30);
 /// The minimum pause between scans of the gossip pool. In a large pool, members change constantly.
 const POOL_PAUSE: Duration = Duration::from_millis(200);
@@ -56,17 +53,12 @@ pub struct KeeperConfig {
     pub members: watch::Receiver<Members>,
     pub tokens: watch::Receiver<AgentTokens>,
     pub data_dir: Option<PathBuf>,
-    /// The socket on which this agent serves its stored services to other agents during a server
-    /// outage. `None` if this agent does not store services for others.
+    /// The socket on which this agent serves its stored services. `None` if it is not a keeper.
     pub listener: Option<TcpListener>,
 }
 
-/// Runs the background work for keepers, which are client agents that cache services for other
-/// agents to use during a server outage.
-///
-/// Every agent tracks which keepers are alive, and renews the credentials that it needs to connect
-/// to them. If this agent is a keeper itself, it also caches the services that are assigned to it,
-/// and serves them to other agents.
+/// Tracks which keepers are alive, and renews this agent's credentials for connecting to them. If
+/// this agent is a keeper itself, also holds and serves the services that are assigned to it.
 pub(super) async fn run(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -82,24 +74,19 @@ pub(super) async fn run(
     if let Some(data_dir) = &data_dir
         && let Some(saved) = KeeperCredentials::load(data_dir)
     {
-        // During a server outage, this agent can fetch service instances from other client agents,
-        // but must filter them by ACL rules itself. For that purpose, it has saved the rules of its
-        // DNS token and its default token on disk. Those rules are trusted only until the
-        // credentials in `saved` expire.
+        // This agent filters the instances from keepers by the saved ACL rules of its DNS token and
+        // its default token. Those rules are trusted only until the saved credentials expire.
         let is_still_valid = wall_ms() < saved.note.until_ms;
         if is_still_valid {
             own_permissions::load(store, &tokens.borrow(), data_dir);
         }
-        // Use the saved credentials, so that this agent can fetch services from other client agents
-        // even if it restarts during a server outage. Their expiry need not be checked here,
-        // because the agent at the other end of each connection checks it.
+        // The saved credentials let this agent ask keepers even if it restarts during an outage.
+        // The other end of each connection checks their expiry.
         keepers.pass.store(Some(Arc::new(saved)));
     }
     let is_keeper = listener.is_some();
-    // True if this agent is a keeper (a client agent that caches services for others during a
-    // server outage), or has seen one in the gossip pool. Only then does it ask the servers for the
-    // credentials with which agents connect to keepers. In a cluster without keepers, those would
-    // be useless.
+    // True once this agent is a keeper or has seen one in the gossip pool. Until then, credentials
+    // would be useless, and are not requested.
     let has_keepers = watch::Sender::new(is_keeper);
     let keeping = async {
         if let Some(listener) = listener {
@@ -122,11 +109,8 @@ pub(super) async fn run(
     tokio::join!(following, renewing, keeping);
 }
 
-/// Watches the gossip pool for keepers, which are client agents that cache services for others
-/// during a server outage. Stores the live ones in `keepers.living`.
-///
-/// The last non-empty list is also stored in `keepers.remembered` and on disk, as a fallback for
-/// when gossip shows no live keeper.
+/// Stores the gossip pool's live keepers in `keepers.living`. The last non-empty list also goes to
+/// `keepers.remembered` and to disk, as a fallback for when gossip shows no live keeper.
 async fn follow_pool(
     keepers: &Keepers,
     dialer: &Dialer,
@@ -164,10 +148,8 @@ async fn follow_pool(
         let living = Arc::new(living);
         keepers.living.store(living.clone());
 
-        // During a server outage, this agent can fetch services from keepers (client agents that
-        // cache services for others). If gossip then shows no live keeper, the agent tries the
-        // addresses in `remembered`. An outage may make keepers vanish from gossip too, so update
-        // that list only while this agent knows of a server.
+        // An outage may make keepers vanish from gossip too, so update the remembered addresses
+        // only while this agent knows of a server.
         let has_server = !own_cluster.borrow().servers.is_empty();
         if has_server && !living.is_empty() {
             let previous = keepers.remembered.swap(living.clone());
@@ -185,9 +167,8 @@ async fn follow_pool(
     }
 }
 
-/// Periodically asks a server for the credentials with which this agent authenticates to keepers. A
-/// keeper is a client agent that caches services for others during a server outage. This function
-/// does nothing until the gossip pool contains a keeper.
+/// Waits until the gossip pool contains a keeper, and then periodically asks a server for new
+/// credentials.
 async fn renew_credentials(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -214,10 +195,7 @@ async fn renew_credentials(
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
-                // This agent's credentials let it share cached service instances with other client
-                // agents during a server outage. If the server has denied the agent's ACL token,
-                // the agent has lost that right. So delete the credentials, both from memory and
-                // from disk.
+                // An agent whose ACL token is denied has lost the right to its credentials.
                 if matches!(error, ClusterError::Denied(_)) {
                     keepers.pass.store(None);
                     if let Some(data_dir) = &data_dir {

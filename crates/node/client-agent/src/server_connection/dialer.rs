@@ -33,8 +33,7 @@ pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The time limit for connecting to a local server that relays a connection to another datacenter.
 const RELAY_CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
-/// A client agent reaches other datacenters through a server of its own datacenter. This is the
-/// pause between attempts to connect to that server.
+/// The pause between attempts to connect to a local server that relays to another datacenter.
 const RELAY_RETRY_PAUSE: Duration = Duration::from_millis(100);
 const NO_RELAY_ANSWERS: &str =
     "no server of this agent's own datacenter answers, and only they reach it";
@@ -87,13 +86,12 @@ pub struct Dialer {
     pub greeting: Greeting,
     /// The cluster of this agent, and its servers.
     pub own_cluster: watch::Receiver<OwnCluster>,
-    /// The text that error messages use to explain why this agent has no server. It is set when a
-    /// server refuses this agent, and when this agent cannot connect to a remote datacenter.
-    /// `ServerLink` clears it once a server accepts this agent.
+    /// Why this agent has no server, for "no leader" errors. It is set when a server refuses this
+    /// agent or a remote datacenter is unreachable. `ServerLink` clears it once a server accepts
+    /// this agent.
     pub refusal: Mutex<Option<String>>,
-    /// The address of the server that this agent has most recently rejected because the server
-    /// holds the data of a different cluster. Other parts of the agent subscribe to this channel to
-    /// learn of such servers.
+    /// Publishes the address of the server that this agent has last rejected for holding the data
+    /// of a different cluster.
     pub foreign_server: watch::Sender<Option<SocketAddr>>,
     /// Set if the servers are in another datacenter, and `None` for the agent's own datacenter.
     pub remote: Option<Remote>,
@@ -101,9 +99,8 @@ pub struct Dialer {
 
 /// The extra settings of a `Dialer` whose servers are in another datacenter.
 pub struct Remote {
-    /// A client agent does not connect to the servers of another datacenter directly. A server in
-    /// its own datacenter relays the connection, and this handle is used to find that server.
-    /// `None` if this agent is a server itself, and so needs no relay.
+    /// This agent's own datacenter, whose current server relays the connection. `None` if this
+    /// agent is a server itself, and so needs no relay.
     pub through: Option<Arc<dyn Cluster>>,
     /// Cancelled when the agent is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
@@ -113,9 +110,7 @@ impl Dialer {
     /// Connects to a server, greets it, and checks that it belongs to this agent's cluster.
     pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
         if let Some(remote) = &self.remote {
-            // The server is in another datacenter. If connecting fails, save the error, so that
-            // later "no leader" errors can show it. A server in our own datacenter may have relayed
-            // the connection, and the error may hold its explanation of what went wrong.
+            // Record every error, because it may hold the relaying server's explanation.
             let opened = Box::pin(self.open_remote(remote, address)).await;
             if let Err(error) = &opened {
                 self.record_refusal(format!("cannot use the server {address}: {error}"));
@@ -126,9 +121,7 @@ impl Dialer {
         let mut connection = match self.access.dial(address, CLIENT_AGENTS).await {
             Ok(connection) => connection,
             Err(error) => {
-                // If the server has refused this agent, save the reason, so that later "no leader"
-                // errors can show it. Other errors only mean that the server does not answer. They
-                // need not be saved, because "no leader" errors report unreachable servers anyway.
+                // Record only a refusal. "No leader" errors report unreachable servers anyway.
                 if error.kind() == ErrorKind::PermissionDenied {
                     self.record_refusal(format!("cannot use the server {address}: {error}"));
                 }

@@ -50,6 +50,19 @@ use self::dialer::CONNECT_TIME_MAX;
 pub use self::dialer::{CLUSTER_NOT_READY, Dialer, NoCertificate, Remote};
 use self::traffic::{Connection, LastContact, PendingWork, Recipient, Traffic};
 
+/// The value of a read's `after` index that makes the server answer without waiting for a change.
+const ANSWER_AT_ONCE: u64 = 0;
+/// The request number of a message whose answer nobody waits for.
+const UNUSED_REQUEST_NUMBER: u64 = u64::MAX;
+/// The maximum total size of all unanswered requests. Requests with a low priority are refused
+/// before this limit is reached.
+const REQUESTS_BYTES_MAX: usize = 64 << 20;
+/// The most answers that are queued for a streaming request. If the queue overflows, the stream is
+/// cancelled, and its task opens a new one from where it left off.
+const STREAM_ANSWERS_MAX: usize = 32;
+/// Queued requests are combined into one socket write until they reach this size.
+const WRITE_BYTES: usize = 64 << 10;
+
 /// Sends the requests of a client agent to its servers, and owns the connections to them.
 pub struct ServerLink {
     clock: Clock,
@@ -93,14 +106,14 @@ impl ServerLink {
     /// Drives `ServerRequests`: fires its timers, and tells it when the list of servers changes.
     pub async fn run(self: &Arc<Self>) {
         let mut cluster_updates = self.dialer.own_cluster.clone();
-        let mut are_updates_open = true;
+        let mut is_channel_open = true;
         let mut current_cluster_id = None;
         cluster_updates.mark_changed();
         loop {
             let deadline = self.next_deadline();
             tokio::select! {
-                changed = cluster_updates.changed(), if are_updates_open => {
-                    are_updates_open = changed.is_ok();
+                changed = cluster_updates.changed(), if is_channel_open => {
+                    is_channel_open = changed.is_ok();
                     let own_cluster = cluster_updates.borrow_and_update().clone();
                     let cluster_id = own_cluster.id().map(|cluster| cluster.id);
                     if current_cluster_id != cluster_id {
@@ -233,10 +246,9 @@ impl ServerLink {
         (answers, ActiveRequest { link: self, ticket })
     }
 
-    /// Call this when a server's answer is returned to a client. It records the newest Raft log
-    /// position that the servers have reported. Later reads do not assume that cached data from
-    /// before that position is current, because a client could then see older data after newer
-    /// data.
+    /// Records that a client may have seen the newest Raft log position that the servers have
+    /// reported, so that later reads do not take older cached data for current. Call this when a
+    /// server's answer is returned to a client.
     pub fn note_shown(&self) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.seen_at;
@@ -291,10 +303,10 @@ impl ServerLink {
         }
     }
 
-    /// Counts a request against the configured rate limit, unless `has_limit` is false.
-    pub fn check_rate(&self, has_limit: bool) -> Result<(), ClusterError> {
+    /// Counts a request against the configured rate limit, unless `is_rate_limited` is false.
+    pub fn check_rate(&self, is_rate_limited: bool) -> Result<(), ClusterError> {
         let now = self.clock.now();
-        if !has_limit {
+        if !is_rate_limited {
             return Ok(());
         }
         let is_allowed = match &mut self.state().rate {
@@ -340,10 +352,8 @@ impl ServerLink {
             Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
                 let rules = self.request_rules(caller, Consistency::Stale).await;
                 let supports_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
-                // The server did not understand the request. If that is because it is too old to
-                // know ACL tokens, repeat the request without a token. But if the agent's current
-                // server does support tokens, repeat it with the token, or it would wrongly run
-                // with anonymous permissions.
+                // Drop the token only for a server that is too old to know tokens. Otherwise the
+                // request would wrongly run with anonymous permissions.
                 let caller = if supports_tokens {
                     caller.clone()
                 } else {
@@ -390,9 +400,8 @@ impl ServerLink {
     /// first, so the status is there when the read completes.
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
-        // `requests.refresh_status` below only schedules a status request, and does not wait for a
-        // connection to a server. A read does wait for one, unless the servers already count as
-        // unreachable. So if there is no connection yet, first make a dummy read.
+        // A status request does not wait for a connection to a server. A read does, unless the
+        // servers already count as unreachable.
         if !self.state().requests.is_connected() {
             read().await?;
         }
@@ -414,9 +423,8 @@ impl ServerLink {
     ) -> ReadResult {
         let query = encode_query(query, caller);
         let seen_at = self.state().contact.seen_at;
-        // `admit` refuses a request if too many bytes are already waiting for the servers, with a
-        // limit that depends on the priority. `Priority::Write` has the highest limit. Use it here,
-        // so that under overload the reads of clients are refused before the agent's own reads.
+        // Use the priority of a write, so that under overload the reads of clients are refused
+        // before the agent's own.
         self.admit(Priority::Write, query.len())?;
         let read = AgentRead {
             query,
@@ -424,9 +432,8 @@ impl ServerLink {
             after: ANSWER_AT_ONCE,
             seen_at,
         };
-        // `RequestKind::Stale` makes the read fail at once if no server is reachable, instead of
-        // waiting for one. Despite its name, it does not allow a stale answer: the server still
-        // follows the `consistency` in `read`.
+        // `RequestKind::Stale` only makes the read fail at once if no server is reachable. The
+        // server still follows `consistency`.
         self.request_rows(RequestKind::Stale, Source::Agent, read)
             .await?
             .decode()
@@ -528,8 +535,6 @@ impl ServerLink {
         let tls = has_tls.then_some(true);
         tracing::info!(%address, datacenter, tls, "connected to a server");
         self.clear_refusal();
-        // `is_loss_reported` is set when all servers become unreachable. If it is set, this new
-        // connection ends such an outage.
         let ends_outage = std::mem::take(&mut self.state().is_loss_reported);
         // Tell the server that this agent supports ACL tokens. Otherwise the server assumes an
         // older version of Tribune, which cannot decode "permission denied" errors, and sends
@@ -609,17 +614,3 @@ async fn send(
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
-
-/// The value of a read's `after` index that makes the server answer without waiting for a change.
-const ANSWER_AT_ONCE: u64 = 0;
-/// The request number of a message whose answer nobody waits for.
-const UNUSED_REQUEST_NUMBER: u64 = u64::MAX;
-/// The maximum total size of all unanswered requests. Requests with a low priority are refused
-/// before this limit is reached.
-const REQUESTS_BYTES_MAX: usize = 64 << 20;
-/// A streaming request gets many answers from a server. This is the most answers that are queued
-/// for the task that made the request. If the queue overflows, the stream is cancelled, and the
-/// task opens a new one from where it left off.
-const STREAM_ANSWERS_MAX: usize = 32;
-/// Queued requests are combined into one socket write until they reach this size.
-const WRITE_BYTES: usize = 64 << 10;

@@ -126,32 +126,23 @@ impl Traffic {
     /// answer to the stream's channel. Any other request is finished, and the result is returned
     /// together with the callers that wait for it.
     fn deliver(&mut self, id: ConnectionId, number: u64, received: ReceivedAnswer) -> PendingWork {
-        let is_stream = match self.requests.stream(id, number) {
-            Some(Recipient::Stream(stream)) => {
-                let sent = stream.try_send(received.clone());
-                if sent.is_ok() {
-                    return PendingWork::Handled;
-                }
-                true
-            }
-            // This arm is never reached. `self.requests.stream` only finds streaming requests, and
-            // those always have a `Recipient::Stream`.
-            Some(Recipient::Once(_)) => true,
-            None => false,
-        };
-        // Finish the request. A streaming request only gets this far if `try_send` above has
-        // failed, for example because the consumer is slow and the channel is full. The stream is
-        // then cancelled, and the consumer opens a new one from the last change that it received.
+        let stream = self.requests.stream(id, number);
+        let is_stream = stream.is_some();
+        if let Some(Recipient::Stream(sender)) = stream
+            && sender.try_send(received.clone()).is_ok()
+        {
+            return PendingWork::Handled;
+        }
+
+        // A stream gets here only if its channel is full or closed. It is then cancelled, and its
+        // consumer opens a new one from the last change that it received.
         let finished = if received.is_failure() && !is_stream {
-            // The server has reported a failure for an ordinary request, which expects a single
-            // answer. If the request was also sent to another server that has not replied yet,
-            // `refused` keeps it waiting, because that server may still succeed.
+            // If the request was also sent to another server, which may still succeed, `refused`
+            // keeps it waiting.
             self.requests.refused(id, number)
         } else if received.is_owned_elsewhere() {
-            // The server has refused a write, because only another datacenter may change this data.
-            // `declined` records that this server has certainly not applied the write. If the write
-            // was also sent to a second server, the caller keeps waiting for that server's reply,
-            // because that server may have applied it.
+            // This server has not applied the write, because another datacenter owns the data. If a
+            // second server also got the write, `declined` keeps it waiting for that reply.
             self.requests.declined(id, number)
         } else {
             self.requests.answered(id, number)
@@ -182,15 +173,12 @@ impl Traffic {
             return Ok(PendingWork::Handled);
         };
         let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
-        // The agent polls its server for the cluster's status. This status arrived without a poll,
-        // so `reported_status` normally postpones the next one. It does not if the leader has
-        // changed, because all agents hear of a new leader at once. If they all restarted their
-        // timers at that moment, they would poll in step from then on.
-        //
-        // A status from any server other than the agent's current one is ignored, because that
-        // server may be cut off from the leader.
+        // A report postpones the agent's next status request, unless the leader has changed. All
+        // agents hear of a new leader at once, and would poll in step if they restarted their
+        // timers then.
         let is_from_current_server = self.requests.reported_status(now, id, has_same_leader);
         if !is_from_current_server {
+            // Another server may be cut off from the leader, so its status is ignored.
             return Ok(PendingWork::Handled);
         }
         self.note_contact(now, id, head);
@@ -198,8 +186,7 @@ impl Traffic {
         Ok(PendingWork::Status)
     }
 
-    /// A server sends a long answer in several parts. This function stores one part until the
-    /// others have arrived.
+    /// Stores one part of a long answer until the others have arrived.
     ///
     /// If the answer to a read exceeds the agent's memory limit, that read fails at once. Waiting
     /// for memory would hold up the short answers on the same connection.
@@ -221,9 +208,8 @@ impl Traffic {
         let answer = parts.entry(number).or_default();
         answer.add(part);
 
-        // Fail a read whose answer has outgrown the memory limit. This check must come after
-        // `answer.add(part)` above, because `has_room` only looks at the bytes that `answer`
-        // already holds.
+        // Check after adding the part, because `has_room` only counts the bytes that `answer`
+        // holds.
         let is_read = matches!(
             self.requests.kind(number),
             Some(RequestKind::Read | RequestKind::Stale | RequestKind::Wait)
@@ -300,9 +286,7 @@ impl Traffic {
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
         let request = SentRequest {
             number,
-            // The field `answered: n` tells the server that the agent has stopped waiting for its
-            // writes numbered up to `n`. Messages such as cancellations do not pass on that
-            // information, so they send 0.
+            // A control message does not say which writes the agent has stopped waiting for.
             answered: 0,
             remaining: Duration::ZERO,
             body: agent_message::encode(work).into(),
@@ -313,8 +297,7 @@ impl Traffic {
 
 /// What remains to be done about a received message once the lock on `Traffic` is released.
 pub enum PendingWork {
-    /// The server's message has been handled completely, so the task that received it has nothing
-    /// more to do.
+    /// Nothing remains to be done.
     Handled,
     /// The server has sent its status, so it accepts this agent.
     Status,

@@ -1,13 +1,13 @@
 //! Follows the change feed, the ordered stream of changes to rows, for many subscribers. Each
-//! subscriber has a `FeedReader`, so "reader" and "subscriber" mean the same.
+//! subscriber has a `FeedReader`.
 //!
-//! Readers with the same query and token form a group. One task waits for the group's next batch of
-//! changes, and publishes it in a watch channel, so all readers share that batch and its encodings.
-//! A group keeps only its last batch. A reader that has missed one fetches it for itself, from its
-//! own position in the feed, so a slow reader needs no queue.
+//! Subscribers with the same query and token form a `Group`. The group's task, `follow`, waits for
+//! the next batch of changes and publishes it in `Latest`, so that all of them share that batch and
+//! its encodings. Only the last batch is kept. A subscriber that has missed one fetches it for
+//! itself, from its own position in the feed, so a slow subscriber needs no queue.
 //!
-//! A reader that is ahead of its server asks the leader. If it is ahead of the leader too, the
-//! cluster has lost writes, and the reader gets a snapshot. That is called a *rewind*.
+//! A subscriber that is ahead of its server asks the leader. If it is ahead of the leader too, the
+//! cluster has lost writes, and the subscriber gets a snapshot. That is called a *rewind*.
 
 mod direct;
 
@@ -28,35 +28,28 @@ pub(crate) use self::direct::SendNow;
 use crate::shared_answer::{Rows, SharedAnswer};
 use crate::{Cluster, ClusterError, Read, Wait};
 
-/// A client that subscribes to changes through the HTTP API remembers how far it has read, so that
-/// it can resume after a disconnect. Even if none of its data changes, it is sent a resume point at
-/// this interval.
-///
-/// Servers keep only recent changes. A client whose resume point is older than those would have to
-/// fetch all of its data again.
+/// How often a subscriber of the HTTP API is sent a resume point even if its data has not changed.
+/// Servers keep only recent changes, so a client with an old resume point would have to fetch all
+/// of its data again.
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest wait for changes of a query that feeds a client agent's view.
 const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 
 /// If a query for new changes fails or makes no progress, the next query starts at least this long
 /// after the previous one started.
 const RETRY_TIME: Duration = Duration::from_millis(200);
 
-/// One task fetches changes for many subscribers, and keeps only the latest batch of them. After
-/// each batch, it pauses this long per subscriber, so that all of them can take the batch before
-/// the next one replaces it.
+/// After each batch, a group's task pauses this long per subscriber, so that all of them can take
+/// the batch before the next one replaces it.
 const READER_TIME: Duration = Duration::from_micros(20);
-/// The task that fetches changes pauses after each batch, to give its subscribers time to take the
-/// batch. If that pause would be shorter than this, it is skipped, because timers are not precise
-/// enough.
+/// A shorter pause after a batch is skipped, because timers are not precise enough.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// Identifies the subscribers that can share one stream of changes: those with the same query and
-/// the same token. The point from which each of them resumes is not part of the key.
+/// The query and token that the subscribers of a group share. Their resume points are not part of
+/// the key.
 type GroupKey = (FeedQuery, Caller);
 
-/// The registry of an agent's subscriptions to changes. Subscribers with the same query and token
-/// share one `Group`, which fetches the changes once for all of them. Clones refer to the same
-/// registry.
+/// The registry of an agent's groups of subscribers. Clones refer to the same registry.
 #[derive(Clone, Default)]
 pub struct Feeds(Arc<Mutex<HashMap<GroupKey, Weak<Group>>>>);
 
@@ -65,9 +58,8 @@ pub struct Feeds(Arc<Mutex<HashMap<GroupKey, Weak<Group>>>>);
 struct Group {
     source: FeedSource,
     latest: watch::Receiver<Latest>,
-    /// The subscribers that are up to date and are waiting for the next change. The background task
-    /// in `_task` writes new changes straight to their connections, which saves waking each
-    /// subscriber's own task.
+    /// The subscribers that are waiting for the next change. The group's task writes it straight to
+    /// their connections, which saves waking their own tasks.
     direct: Arc<DirectReaders>,
     _task: AbortOnDropHandle<()>,
 }
@@ -79,8 +71,7 @@ struct FeedSource {
     key: GroupKey,
 }
 
-/// Subscribers that follow the same query share one background task, which fetches the changes to
-/// the query's data. This is the task's latest result, which it publishes to those subscribers.
+/// The latest result of a group's task, which it publishes to the group's subscribers.
 struct Latest {
     /// The most recently fetched changes, or `None` before the first ones. After an error, no more
     /// changes are fetched, and all subscribers get the error.
@@ -88,13 +79,11 @@ struct Latest {
     /// The position in the stream of changes at which the subscribed data last changed. If it has
     /// not changed yet, this is the position at which the subscription started.
     quiet_from: Position,
-    /// The position up to which the shared task has read the stream of changes. The subscribed data
-    /// has not changed between `quiet_from` and this position. So a subscriber that has received
-    /// everything up to `quiet_from` can later resume from here without missing anything.
+    /// The position up to which the group's task has read the feed. The subscribed data has not
+    /// changed between `quiet_from` and here.
     quiet_until: Position,
-    /// Counts the events, such as a restore from a snapshot, that may have undone writes which
-    /// subscribers have already received. When the count rises, each subscriber asks the leader
-    /// whether the point up to which it has read the changes is still valid.
+    /// Counts the rewinds: events, such as a restore, that may have undone writes which subscribers
+    /// have received. When it rises, each subscriber checks its position with the leader.
     rewind_count: u64,
 }
 
@@ -105,15 +94,12 @@ struct FetchedBatch {
 }
 
 impl Latest {
-    /// Subscribers with the same query share one task that fetches changes, and `self` is the
-    /// latest result of such a task. Returns true if a new subscriber can join that task. The
-    /// subscriber has already received the changes up to the position `reader`.
+    /// Returns true if a new subscriber at the position `reader` can join this group.
     ///
-    /// The subscriber may be behind the task. It notices that by comparing its position with the
-    /// start of the task's latest batch, and then fetches the missing changes itself. If the task
-    /// has published no batch yet, the gap would go unnoticed. So the subscriber may then join only
-    /// if it has read at least up to where the task started.
-    fn serves(&self, reader: Position) -> bool {
+    /// A subscriber notices that it is behind by comparing its position with the start of the
+    /// latest batch. Before the first batch, it could not notice, so it must have read up to where
+    /// the group started.
+    fn can_join(&self, reader: Position) -> bool {
         match &self.fetched {
             Ok(Some(_)) => true,
             Ok(None) => self.quiet_from.index <= reader.whole_index(),
@@ -147,10 +133,7 @@ pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     position: Position,
-    /// The value of `Latest::rewind_count` that this subscriber last saw. That counter rises
-    /// whenever the cluster may have lost writes, as in a restore from a backup. If it has risen,
-    /// the subscriber may have received changes that do not exist any more, so it fetches its next
-    /// changes from the leader.
+    /// The value of `Latest::rewind_count` that this subscriber last saw.
     rewind_count: u64,
     /// A query in progress with which this subscriber fetches changes that it has missed. It is
     /// stored here so that it continues even if the caller cancels a call of `next`.
@@ -193,9 +176,8 @@ fn is_reader_ahead(batch: &Rows<Batch>) -> bool {
 impl FeedReader {
     /// Subscribes to the changes that follow those that [`read`] has returned for this query.
     ///
-    /// Subscribers with the same query and token share one background task that fetches the
-    /// changes. A new task is started if there is none yet, if the existing one has failed, or if
-    /// joining it could make this subscriber miss changes.
+    /// Joins the group with the same query and token. Starts a new group if there is none, if its
+    /// task has failed, or if joining it could make this subscriber miss changes.
     pub fn new(
         cluster: Arc<dyn Cluster>,
         query: FeedQuery,
@@ -213,7 +195,7 @@ impl FeedReader {
         );
         let existing = feeds.lock().get(&key).and_then(Weak::upgrade);
         let group = existing
-            .filter(|group| group.latest.borrow().serves(position))
+            .filter(|group| group.latest.borrow().can_join(position))
             .unwrap_or_else(|| feeds.start_group(cluster, key, position));
 
         let latest = group.latest.clone();
@@ -271,24 +253,16 @@ impl FeedReader {
         if may_have_lost_writes {
             return self.position;
         }
-        // The subscribed data did not change between the positions `quiet_from` and `quiet_until`.
-        // If this subscriber has read up to some point between them, it can skip to `quiet_until`
-        // without missing anything.
-        //
-        // The subscriber must have received the write at `quiet_from` completely, and one write can
-        // make several changes. So the first comparison uses `whole_index`, the last write of which
-        // it has received all changes.
+        // A subscriber between `quiet_from` and `quiet_until` can skip to `quiet_until` without
+        // missing anything. One write can make several changes, so `whole_index` gives the last
+        // write that the subscriber has received completely.
         let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
             && self.position.index <= quiet_until.index;
-        // One write can make several changes, and a position in the middle of them has its `place`
-        // set. The subscriber may skip ahead to `quiet_until` only if that position is at the end
-        // of a whole write.
+        // `place` is set for a position in the middle of one write's changes.
         let ends_after_whole_write = quiet_until.place.is_none();
         let is_catching_up = self.catching_up.is_some();
-        // `quiet_until` is the position up to which the shared task has found no new changes.
-        // Moving this subscriber there gives it a more recent point to resume from. That is only
-        // safe if both positions have the same `scope`, which means that they were read from the
-        // same cluster and with the same ACL permissions.
+        // Positions have the same scope if they were read from the same cluster, with the same ACL
+        // permissions.
         let has_same_scope = self.position.scope == quiet_until.scope;
         if is_in_quiet_stretch && ends_after_whole_write && !is_catching_up && has_same_scope {
             self.position = quiet_until;
@@ -319,12 +293,11 @@ impl FeedReader {
         }
     }
 
-    /// Subscribers with the same query and token share one task that fetches changes. This returns
-    /// the latest batch from that task, if it is the next batch that this subscriber needs.
+    /// Returns the group's latest batch, if it is the next one that this subscriber needs.
     ///
-    /// Otherwise this returns `None`, and the caller should try again. If the subscriber has missed
-    /// changes, this first sets `catching_up` to a query for them. If the subscriber is up to date,
-    /// this first waits for a new batch.
+    /// Otherwise returns `None`, and the caller should try again. Before that, it sets
+    /// `catching_up` if the subscriber has missed changes, and waits for a new batch if the
+    /// subscriber is up to date.
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
         let (last_batch, rewind_count) = {
             let latest = self.latest.borrow_and_update();
@@ -358,16 +331,13 @@ impl FeedReader {
             return Ok(None);
         }
         if let Some(send_now) = &self.send_now {
-            // Let the shared background task write new changes straight to this subscriber's
-            // connection. `reader` is a guard. Dropping it ends that arrangement, and advances
-            // `self.position` past the changes that the task has written in the meantime.
-            let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
-            // This subscriber has just registered to have a shared background task write new
-            // changes straight to its connection. The task does not write changes that it published
-            // before the registration. If there are any, the subscriber must handle them itself.
-            // Otherwise it can sleep until it is woken.
+            // While `registration` exists, the group's task writes new changes straight to the
+            // connection. Dropping it advances `self.position` past those changes.
+            let mut registration = self.group.direct.add(&mut self.position, send_now.clone());
+            // A batch that was published before the registration is not written directly, so sleep
+            // only if there is none.
             if matches!(self.latest.has_changed(), Ok(false)) {
-                reader.woken().await;
+                registration.woken().await;
                 return Ok(None);
             }
         }
@@ -510,8 +480,8 @@ impl FeedSource {
     }
 }
 
-/// The background task for subscribers that have the same query and token. It repeatedly fetches
-/// the next changes, and passes them to all of those subscribers.
+/// The task of a group: repeatedly fetches the next changes, and passes them to the group's
+/// subscribers.
 async fn follow(
     source: FeedSource,
     latest: watch::Sender<Latest>,
@@ -534,22 +504,15 @@ async fn follow(
                 return;
             }
         };
-        // Each batch is published with the position in the stream of changes at which it starts. A
-        // subscriber that is behind that position concludes that it has missed changes.
-        //
-        // A read can return an empty batch, which only advances `position`. Subscribers are not
-        // woken for that, and may still be at `quiet_from`, the end of the last batch that had
-        // changes. They have missed nothing, so publish `quiet_from` as the start of this batch.
+        // Publish `quiet_from` as the start of this batch, and not `position`. Subscribers are not
+        // woken for empty batches, and would otherwise conclude that they had missed changes.
         let from = latest.borrow().quiet_from;
-        // `is_rewind` is true if the cluster may have lost writes that subscribers have already
-        // received, as in a restore. The batch then holds a full snapshot of the data. So it never
-        // counts as empty, and the subscribers are always woken below.
+        // A rewind holds a full snapshot, so it is not empty, and wakes the subscribers.
         let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = !batch.is_empty();
-        // Publish the batch, and wake the subscribers only if it has changes. Even after an empty
-        // batch, record in `quiet_until` how far the stream of changes has been read, so that
-        // subscribers can move their resume points forward.
+        // An empty batch wakes nobody, but lets subscribers move their resume points to
+        // `quiet_until`.
         latest.send_if_modified(|latest| {
             latest.rewind_count += u64::from(is_rewind);
             latest.quiet_until = position;

@@ -108,10 +108,8 @@ impl AnsweringSocket {
         buffers: &mut [[u8; BYTES]],
     ) -> io::Result<Vec<Option<(usize, Path)>>> {
         let mut received = Err(io::Error::from(ErrorKind::WouldBlock));
-        // The only way to tell tokio that the socket is empty is to return `WouldBlock` from the
-        // closure. The closure must do that even after it has read some packets, so it cannot
-        // return the packets, and stores them in `received` instead. If tokio does not call the
-        // closure at all, `received` stays `WouldBlock`.
+        // The closure tells tokio that the socket is empty by returning `WouldBlock`, even after it
+        // has read packets. So it hands the packets out through `received`.
         let _ = self.socket.try_io(Interest::READABLE, || {
             received = system_calls::receive(self.socket.as_raw_fd(), self.is_wildcard, buffers);
             let is_drained = match &received {
