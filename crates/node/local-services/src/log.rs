@@ -51,27 +51,16 @@ pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
         *counts_by_text.entry(line.text).or_insert(0) += 1;
     }
 
-    for Line {
-        text,
-        service,
-        check,
-        name,
-        reason,
-        changed,
-    } in lines
-    {
-        if counts_by_text
-            .get(text)
-            .is_some_and(|count| *count <= LINES_MAX)
-        {
-            info!(service, check, name, reason, changed, "{text}");
+    for line in lines {
+        let count = counts_by_text.get(line.text);
+        if count.is_some_and(|count| *count <= LINES_MAX) {
+            line.log();
         }
     }
-    for (text, count) in counts_by_text
-        .into_iter()
-        .filter(|(_, count)| *count > LINES_MAX)
-    {
-        info!(count, "{text}");
+    for (text, count) in counts_by_text {
+        if count > LINES_MAX {
+            info!(count, "{text}");
+        }
     }
 }
 
@@ -102,6 +91,20 @@ struct Line<'a> {
     reason: Option<&'a str>,
     /// The fields that differ from the service's previous registration.
     changed: Option<String>,
+}
+
+impl Line<'_> {
+    fn log(self) {
+        let Line {
+            text,
+            service,
+            check,
+            name,
+            reason,
+            changed,
+        } = self;
+        info!(service, check, name, reason, changed, "{text}");
+    }
 }
 
 /// Builds the log line for a change to a service or check. Returns `None` if there is nothing to

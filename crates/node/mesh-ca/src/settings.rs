@@ -1,4 +1,9 @@
-//! Parses and validates the settings of the built-in CA, and creates a root that follows them.
+//! The settings of the built-in CA.
+//!
+//! They have two sources: the server's configuration files give the default lifetimes, and the
+//! operator overrides them through the CA configuration API. `parse` combines the two, and `check`
+//! validates the result. `shared` picks what other datacenters receive, and `new_root` creates a
+//! root that follows the settings.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -178,10 +183,8 @@ impl CaSettings {
             let given = given_values(config).rfind(|(key, _)| is_same_field(name, key));
             let (json, is_from_files) = match given {
                 Some((_, value)) => (value.to_string(), false),
-                // The operator has not set this value through the API. Such values are normally not
-                // sent to other datacenters, because each datacenter has its own configuration
-                // files. But send the lifetime of root certificates anyway, because all datacenters
-                // use the same roots.
+                // Each datacenter has its own configuration files, so their values are not shared.
+                // The root lifetime is the exception, because all datacenters use the same roots.
                 None if matches!(setting, Setting::RootTtl) => {
                     (Value::from(normalized.as_str()).to_string(), true)
                 }
@@ -197,9 +200,8 @@ impl CaSettings {
             );
         }
 
-        // The operator may supply a private key and a root certificate in these settings. Record
-        // for each of the two whether `active`, the root with which the CA currently signs, uses
-        // it.
+        // Record whether the active root uses the private key and the certificate that the operator
+        // has supplied.
         let own_key = keys::pkcs8(&self.private_key);
         SharedSettings {
             values,

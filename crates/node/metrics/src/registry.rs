@@ -52,9 +52,8 @@ impl fmt::Debug for Registry {
 struct Shared {
     epoch: Arc<Epoch>,
     metrics: Mutex<Metrics>,
-    /// Metrics are collected in consecutive time intervals. This channel holds how many intervals
-    /// have ended, and so wakes its subscribers whenever a new set of values is ready to be
-    /// reported.
+    /// Holds how many reporting intervals have ended, and so wakes its subscribers when new values
+    /// are ready.
     ended: watch::Sender<usize>,
 }
 
@@ -142,10 +141,8 @@ impl Registry {
     pub fn rotate(&self) {
         let metrics = self.metrics();
         let next = self.shared.epoch.now().wrapping_add(1);
-        // Each metric has a few slots for the values of recent intervals, and the next interval
-        // reuses the oldest slot. `fold` clears that slot. Do this before announcing the new
-        // interval. Otherwise other threads could already record values in the slot, and `fold`
-        // would clear those too.
+        // Clear the slot that the next interval reuses before announcing that interval. Otherwise
+        // other threads could already record values in the slot, and `fold` would clear those too.
         for series in metrics.counters.iter().chain(&metrics.samples) {
             series.fold(next);
         }

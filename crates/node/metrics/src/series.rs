@@ -23,10 +23,8 @@ pub(super) struct Id {
     pub labels: Labels,
 }
 
-/// Metrics are collected in consecutive time intervals, and this is the number of the current one.
-///
-/// Each metric has two `Slot`s, and the parity of this number selects the one that receives new
-/// values. The other slot keeps the values of the previous interval, so that reports can read them.
+/// The number of the current reporting interval. Its parity selects which of a series' two slots
+/// receives new values.
 #[derive(Debug, Default)]
 pub(super) struct Epoch(pub AtomicUsize);
 
@@ -97,11 +95,9 @@ pub(super) struct Series {
     pub id: Id,
     pub epoch: Arc<Epoch>,
     slots: [Slot; 2],
-    /// How many values this metric recorded before the previous reporting interval. `slots` covers
-    /// only the current and the previous interval, so this is needed to compute the all-time count.
+    /// How many values were recorded in the intervals that `slots` no longer holds.
     earlier_count: AtomicU64,
-    /// The sum of all older values. `slots` holds only the values of the current and the previous
-    /// reporting interval.
+    /// The sum of the values that were recorded in the intervals that `slots` no longer holds.
     earlier_sum: AtomicU64,
     /// For how many intervals in a row no value was recorded.
     idle_intervals: AtomicUsize,
@@ -130,13 +126,16 @@ impl Series {
         }
     }
 
-    fn slot(&self, epoch: usize) -> &Slot {
+    fn slot(&self, interval: usize) -> &Slot {
         let [even, odd] = &self.slots;
-        if epoch.is_multiple_of(2) { even } else { odd }
+        if interval.is_multiple_of(2) {
+            even
+        } else {
+            odd
+        }
     }
 
-    /// Records a value, and returns the accumulator of the current reporting interval, to which the
-    /// value was added.
+    /// Records a value in the slot of the current reporting interval, and returns that slot.
     pub fn add(&self, number: f64) -> &Slot {
         let slot = self.slot(self.epoch.now());
         slot.count.fetch_add(1, Ordering::Relaxed);
@@ -173,8 +172,8 @@ impl Series {
         idle
     }
 
-    /// Returns the totals, and the summary of the reporting interval with the number `epoch`.
-    pub fn read(&self, epoch: usize) -> Reading {
+    /// Returns the totals, and the summary of the reporting interval with the number `interval`.
+    pub fn read(&self, interval: usize) -> Reading {
         let [even, odd] = &self.slots;
         let total_count = self.earlier_count.load(Ordering::Relaxed)
             + even.count.load(Ordering::Relaxed)
@@ -182,11 +181,11 @@ impl Series {
         Reading {
             name: self.id.name,
             labels: self.id.labels.clone(),
-            interval: self.slot(epoch).aggregate(),
+            interval: self.slot(interval).aggregate(),
             total_count,
             total_sum: load_float(&self.earlier_sum) + load_float(&even.sum) + load_float(&odd.sum),
             quantiles: quantiles(&self.slots),
-            numbers: numbers(self.slot(epoch)),
+            numbers: numbers(self.slot(interval)),
         }
     }
 }

@@ -1,5 +1,8 @@
 //! Creates and signs certificates, for the CLI and for the built-in CA. New keys are P-256.
 //!
+//! `RootSpec::create` makes a self-signed root. `Authority::load` reads a CA with its key, and
+//! `Authority::sign` then signs the certificate that a `LeafSpec` describes.
+//!
 //! Source: the certificates that `tls ca create` and `tls cert create` of Consul 1.8.7 write.
 
 use std::cell::Cell;
@@ -173,10 +176,8 @@ impl Authority {
         // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
         // with a stand-in issuer, and `sign_as_issuer` then puts in the real issuer and signature.
         let mut stand_in = CertificateParams::default();
-        // `stand_in` is a placeholder for the CA, with which rcgen builds a draft of the
-        // certificate. Give it the real CA's key id, which rcgen copies into the draft's Authority
-        // Key Identifier extension. If the CA has no key id, that extension is left out, so the
-        // empty default is never used.
+        // rcgen copies the stand-in issuer's key id into the draft, so use that of the real CA. If
+        // the CA has none, the extension is left out, and the empty default is not used.
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
         let signed = self.sign_as_issuer(draft.der())?;

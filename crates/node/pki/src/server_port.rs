@@ -98,9 +98,8 @@ impl PortTls {
         let algorithms = provider.signature_verification_algorithms;
         let name = ServerName::try_from(server_name.clone())
             .map_err(|_| Error::General(format!("{server_name:?} is not a DNS name")))?;
-        // Accept any client certificate during the TLS handshake. The rules for the certificate
-        // depend on the kind of connection, such as Raft or a client agent's requests, and the peer
-        // announces that only after the handshake. `admit` verifies the certificate then.
+        // Accept any client certificate during the TLS handshake. `admit` verifies it afterwards,
+        // once the peer has announced the connection's purpose, on which the rules depend.
         let mut acceptor = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(Arc::new(LaterVerifier { algorithms }))
@@ -186,10 +185,9 @@ impl PortTls {
             };
         }
 
-        // If the settings let this peer connect without TLS at all (`allows_plain_text`), a bad
-        // certificate is normally no reason to refuse it. Connections between servers are stricter,
-        // because they carry Raft's traffic: if a CA is configured, a server that uses TLS must
-        // present a valid certificate.
+        // A bad certificate is no reason to refuse a peer that could have connected without TLS.
+        // Servers are the exception, because they carry Raft's traffic: if a CA is configured, a
+        // server that uses TLS must present a valid certificate.
         let must_prove_to_be_server = purpose == Purpose::Servers && !roots.is_empty();
         let is_certificate_optional = allows_plain_text && !must_prove_to_be_server;
         match self.verify_peer(chain, purpose, now, built_in) {
@@ -198,12 +196,8 @@ impl PortTls {
         }
     }
 
-    /// Verifies a peer's certificate chain against the CAs in this agent's configuration.
-    ///
-    /// With `auto_encrypt`, client agents get their certificates from the cluster's built-in CA
-    /// instead, whose roots are `built_in`. So if `auto_encrypt` is on and the configured CAs do
-    /// not know the certificate, the built-in CA is tried as a fallback. A certificate from the
-    /// built-in CA is not accepted from a peer that connects as a server.
+    /// Verifies a peer's certificate chain against the configured CAs. With `auto_encrypt`, a
+    /// client agent's certificate may instead be from the built-in CA, whose roots are `built_in`.
     fn verify_peer(
         &self,
         chain: &[CertificateDer<'_>],
@@ -213,16 +207,8 @@ impl PortTls {
     ) -> Result<PeerRole, TlsFault> {
         let has_auto_encrypt = self.settings.has_auto_encrypt;
         match (verify_chain(chain, &self.settings.roots, now), purpose) {
-            (Ok(certificate), Purpose::Servers) => {
-                // `readable` rewrites the certificate into a form that webpki can parse.
-                let has_server_name = ParsedCertificate::try_from(&readable(certificate))
-                    .and_then(|parsed| verify_server_name(&parsed, &self.name))
-                    .is_ok();
-                if has_server_name {
-                    Ok(PeerRole::Any)
-                } else {
-                    Err(TlsFault::NotServer)
-                }
+            (Ok(certificate), Purpose::Servers) if !self.has_server_name(certificate) => {
+                Err(TlsFault::NotServer)
             }
             (Ok(_), _) => Ok(PeerRole::Any),
             // A peer that claims to be a server is always refused if its certificate is not from a
@@ -235,15 +221,22 @@ impl PortTls {
             (Err(TlsFault::OtherCa), _) if has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now)
             }
-            // With `auto_encrypt`, a client agent's chain may include cross-signed certificates
-            // that link the built-in CA's current root to older roots. One of those may have
-            // expired while the agent's own certificate is still valid. We have the current root
-            // and need no such link, so try again with only the agent's own certificate.
+            // A client agent's chain may include an expired cross-signed certificate, which links
+            // the built-in CA's current root to an older one. This server has the current root, so
+            // try again with only the agent's own certificate.
             (Err(TlsFault::Expired), Purpose::Requests) if has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now).or(Err(TlsFault::Expired))
             }
             (Err(fault), _) => Err(fault),
         }
+    }
+
+    /// True if the certificate has the name of this datacenter's servers.
+    fn has_server_name(&self, certificate: &CertificateDer<'_>) -> bool {
+        // `readable` rewrites the certificate into a form that webpki can parse.
+        ParsedCertificate::try_from(&readable(certificate))
+            .and_then(|parsed| verify_server_name(&parsed, &self.name))
+            .is_ok()
     }
 
     /// Returns the certificate name of the servers in a datacenter, or in this agent's own for

@@ -234,9 +234,8 @@ impl CheckVerifier {
         CheckVerifier::build(check, verifies_host_names)
     }
 
-    /// Creates a verifier that leaves it to the function `check` to decide whether a certificate
-    /// chain is trusted. When connecting to a server by host name, the verifier also requires that
-    /// the certificate was issued for that name.
+    /// Creates a verifier like `new`, which also requires a server that is dialled by host name to
+    /// have a certificate for that name.
     pub fn with_host_names(check: Box<Check>) -> Arc<CheckVerifier> {
         let verifies_host_names = true;
         CheckVerifier::build(check, verifies_host_names)

@@ -93,8 +93,7 @@ pub enum AgentWork {
     KnowsTokens,
     /// Like `Signal` (a request to the leader, such as a session renewal), but with an ACL token.
     SignalOf(Caller, Signal),
-    /// Begin a backup of the state, or download its next chunk, on behalf of the `Caller`'s ACL
-    /// token. The number identifies the backup, and the `ExportStep` says which of the two to do.
+    /// Like `Export` (a step in downloading a backup), but with an ACL token.
     ExportOf(Caller, u64, ExportStep),
     /// Verify a credential from another system, and issue a token for it.
     Login(Box<Login>),
@@ -111,12 +110,9 @@ pub enum AgentWork {
     /// A write that a server in a secondary datacenter forwards to the primary datacenter. The
     /// `Origin` is the write's original id, so that a retry is applied only once.
     WriteOf(Origin, Command, Write),
-    /// A write that a server in a secondary datacenter forwards to the primary datacenter. If the
-    /// receiving datacenter is not the primary, it refuses the write and reports which datacenter
-    /// is.
-    ///
-    /// If the forwarding server got the write from another agent, the `Origin` is the id that this
-    /// agent gave the write. It ensures that a retry is applied only once.
+    /// Like `WriteOf` (a forwarded write), but a datacenter that is not the primary refuses it, and
+    /// reports which one is. The `Origin` is set if the forwarding server got the write from
+    /// another agent.
     WriteIfOwner(Option<Origin>, Command, Write),
 }
 

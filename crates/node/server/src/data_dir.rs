@@ -39,6 +39,10 @@ pub const CONSUL_CLIENT_FILES: [&str; 2] = ["serf", "node-id"];
 /// Source: Consul 2.1 documentation, "Disaster recovery".
 const PEERS_FILE: &str = "raft/peers.json";
 
+/// Completes the error message for a missing Raft log, after the words "PATH is missing, ". The
+/// log's segment files have names that start with `wal-`.
+const MISSING_LOG_TEXT: &str = "or has no wal- file: it contains all keys, sessions and services";
+
 /// A locked data directory that is ready for an agent.
 #[derive(Debug)]
 pub struct DataDir {
@@ -59,8 +63,7 @@ pub struct DataDirOptions {
     pub node: NodeName,
     /// The node id from the agent's configuration, if one is set.
     pub node_id: Option<Uuid>,
-    /// The agent refuses to start if a file has disappeared from its data directory. These are the
-    /// files whose loss the operator has accepted with the flag `-accept-missing`.
+    /// The files whose loss the operator has accepted with the flag `-accept-missing`.
     pub accepted: Vec<String>,
     /// True for a client agent, which has no log.
     pub is_client: bool,
@@ -189,9 +192,8 @@ impl DataDir {
         // A client agent has no Raft log. Record that, so that if this agent is later restarted as
         // a server, it does not mistake the missing log for lost data and refuse to start.
         identity.had_no_log = options.is_client && !has_log(path);
-        // The log mark is a saved position that the Raft log is known to have reached. The server
-        // refuses to start with a shorter log, because entries must have been lost. If the operator
-        // has allowed such a loss with `-accept-missing`, remove the mark.
+        // The server refuses to start with a Raft log that ends before the saved log mark. So
+        // remove the mark if the operator has accepted the loss of entries.
         if options.has_accepted(LOG_DIR) {
             log_mark::remove(path);
         }
@@ -257,8 +259,7 @@ impl DataDir {
         if removed.is_none() {
             self.identity.newest_log_file = newest_log_file(&self.disk)?;
         }
-        // Save `identity.json` even if somebody has deleted the Raft log while the server was
-        // running. That file records that this directory should contain a log. The next start then
+        // Save `identity.json` even if somebody has deleted the Raft log. The next start then
         // reports the log as missing, instead of silently starting without data.
         self.identity.save(&mut self.root)?;
         match removed {
@@ -316,15 +317,12 @@ fn identity_for_start(
         return Ok(Identity::fresh(node_id_to_keep));
     };
     let is_log_lost = accepted_loss.is_some();
-    // `saved` holds this agent's ids from its last run. Reuse them unless the agent is a server
-    // that has to start with an empty Raft log. That server has forgotten its votes and entries, so
-    // it must not keep its Raft id.
-    if !is_log_lost && (saved.is_complete || options.is_client || has_log(path)) {
+    let keeps_raft_id = !is_log_lost && (saved.is_complete || options.is_client || has_log(path));
+    if keeps_raft_id {
         return Ok(saved);
     }
-    // This server has no Raft log: it was lost, was never created, or was set aside in order to
-    // join another cluster. The server starts a new log, so it needs a new Raft id. It keeps its
-    // node id.
+    // This server's Raft log was lost, never created, or set aside in order to join another
+    // cluster. The server has forgotten its votes and entries, so it needs a new Raft id.
     Ok(Identity::fresh(Some(saved.node_id)))
 }
 
@@ -374,16 +372,9 @@ fn check_without_identity(
     Ok(Some(IDENTITY_FILE))
 }
 
-/// Completes the error message for a missing Raft log, after the words "PATH is missing, ". The
-/// log's segment files have names that start with `wal-`.
-const MISSING_LOG_TEXT: &str = "or has no wal- file: it contains all keys, sessions and services";
-
-/// Checks that no file is missing from a data directory that has an `identity.json`. A missing file
-/// is an error, unless the operator has accepted its loss with `-accept-missing`.
-///
-/// Returns `Some(LOG_DIR)` if the server has lost its Raft log and the operator has accepted that,
-/// so that the caller can log a warning and give the server a new Raft id. Otherwise returns
-/// `None`.
+/// Checks that no file is missing from a data directory that has an `identity.json`, unless
+/// `-accept-missing` lists it. Returns `Some(LOG_DIR)` if the Raft log is lost, and the operator
+/// has accepted that.
 fn check_files(
     path: &Path,
     identity: &Identity,
@@ -402,7 +393,7 @@ fn check_files(
     }
     // Check that the newest log segment is still the one from the last clean stop. A log without
     // any segment is not reported here, because opening it fails later anyway.
-    let is_newest = |name: &str| newest_log(path).is_none_or(|found| found == name);
+    let is_newest = |name: &str| newest_segment(path).is_none_or(|found| found == name);
     match &identity.newest_log_file {
         Some(newest) if !is_newest(newest) && !options.has_accepted(LOG_DIR) => {
             Err(DataDirError::Missing {
@@ -481,11 +472,11 @@ fn registrations_bytes(path: &Path) -> Option<u64> {
 /// reserves disk space, do not count.
 fn has_log(path: &Path) -> bool {
     let has_snapshot = |disk| snapshot_file::list(&disk).is_ok_and(|found| !found.is_empty());
-    newest_log(path).is_some() || log_disk(path).is_some_and(has_snapshot)
+    newest_segment(path).is_some() || log_disk(path).is_some_and(has_snapshot)
 }
 
 /// Returns the file name of the log's newest segment, if the log has one and can be read.
-fn newest_log(path: &Path) -> Option<String> {
+fn newest_segment(path: &Path) -> Option<String> {
     let disk = log_disk(path)?;
     newest_log_file(&disk).ok().flatten()
 }

@@ -2,7 +2,8 @@
 //!
 //! Between its disk jobs, this thread also runs the *replica* (consensus and the state machine),
 //! because that is cheaper than waking another thread. One such run is called a *turn*.
-//! A *prefill* fills the log's next segment file in advance, on a short-lived thread of its own.
+//! A *prefill* creates the log's next segment file in advance and fills it with zeroes, so that
+//! later appends are fast. It runs on a short-lived thread of its own.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
@@ -20,8 +21,7 @@ use crate::job_queue::{JobSender, ReplicaJob};
 /// A job for the disk thread.
 pub(crate) enum DiskJob {
     Log(LogJob),
-    /// A helper thread creates the Raft log's next segment file in advance and fills it with
-    /// zeroes, so that later appends are fast. This job reports that thread's result.
+    /// The result of prefilling the log's next segment file.
     Prefilled(Result<(), DiskError>),
     /// Clients have queued new writes, and the disk thread should pass them to Raft. It has to
     /// append them to the log afterwards anyway, so this saves waking a second thread.
@@ -36,16 +36,13 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The state of the thread that writes the log.
 pub(crate) struct DiskThread<D: Disk> {
     writer: LogWriter<D>,
-    /// A second handle to the log directory. It is cloned for each helper thread that creates the
-    /// Raft log's next segment file before the log needs it.
+    /// A second handle to the log directory, which is cloned for each prefill thread.
     disk: D,
     jobs: Receiver<DiskJob>,
-    /// Sends jobs to this thread. The helper threads that create the log's next segment file in
-    /// advance use it to report their results.
+    /// Sends jobs to this thread. The prefill threads use it to report their results.
     pub job_sender: Sender<DiskJob>,
-    /// The queue of jobs for Raft and the state machine. Any of several threads may process that
-    /// queue, and `replica.turns` ensures that only one does so at a time. This thread does it
-    /// between disk jobs, because that is cheaper than waking another thread.
+    /// The queue of jobs for Raft and the state machine. Several threads may process it, and
+    /// `replica.turns` ensures that only one does so at a time.
     replica: JobSender,
     clock: Clock,
 }
@@ -74,9 +71,8 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         if let Err(error) = self.run_until_stopped(&mut prefill_thread) {
             self.replica.send(ReplicaJob::Failed(error.into()));
         }
-        // A helper thread may still be creating the log's next segment file. Wait for it before
-        // closing the log. Otherwise it could still be writing when a restarted server opens the
-        // same log directory.
+        // Wait for the prefill thread before closing the log. Otherwise it could still be writing
+        // when a restarted server opens the same log directory.
         if let Some(thread) = prefill_thread {
             let _ = thread.join();
         }
@@ -85,19 +81,15 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         }
     }
 
-    /// Waits up to `wait` for the next job that needs the disk.
+    /// Waits up to `wait` for the next job that needs the disk, and runs the replica's turns
+    /// meanwhile.
     ///
-    /// Meanwhile, this function handles each `DiskJob::Turn`, which asks this thread to pass
-    /// clients' writes to Raft, to save waking another thread. Those jobs do not restart the
-    /// timeout. Otherwise a stream of them could postpone what the log writer does on a timeout,
-    /// such as retrying a failed append.
+    /// Turns do not restart the timeout. Otherwise a stream of them could postpone what the log
+    /// writer does on a timeout, such as retrying a failed append.
     fn next_job(&self, wait: Duration) -> Result<DiskJob, RecvTimeoutError> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
             match self.jobs.recv_timeout(remaining)? {
-                // `DiskJob::Turn` asks this thread to run Raft and the state machine on newly
-                // queued client writes. This thread has to append those writes to the log anyway,
-                // so doing both here saves waking another thread.
                 DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
                 job => return Ok(job),
             }
@@ -105,20 +97,15 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         Err(RecvTimeoutError::Timeout)
     }
 
-    /// Carries out disk jobs until the thread is told to stop, or a fatal error occurs.
-    ///
-    /// Some jobs start a helper thread that creates the log's next segment file in advance. The
-    /// latest helper's handle is stored in `prefill_thread`, so that the caller can wait for it
-    /// before closing the log.
+    /// Carries out disk jobs until the thread is told to stop, or a fatal error occurs. Leaves the
+    /// latest prefill's handle in `prefill_thread`, so that the caller can wait for it.
     fn run_until_stopped(
         &mut self,
         prefill_thread: &mut Option<JoinHandle<()>>,
     ) -> Result<(), AppendError> {
         loop {
-            // Publish whether this thread is idle or busy with the disk. This thread has to append
-            // each client's write to the log, so it normally also passes the write to Raft, which
-            // saves waking the Raft thread. But if this thread has been busy for too long, the code
-            // that queues a write wakes the Raft thread after all.
+            // Publish whether this thread is busy with the disk. If it has been for too long, the
+            // code that queues a client's write wakes the Raft thread instead of this one.
             self.replica.turns.set_disk_busy(false);
             let wait = self.writer.wait_max().unwrap_or(IDLE_INTERVAL);
             let job = self.next_job(wait);
@@ -135,12 +122,9 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
             let mut handle_output = |output| match output {
                 LogOutput::Event(event) => {
                     log_event(event);
-                    // Queue the log's event for Raft, without waking the Raft thread. Waking a
-                    // thread costs more than handling the event, so the next statement processes
-                    // Raft's queue right here.
+                    // Queue the log's event for Raft, and process the queue right here. Waking the
+                    // Raft thread would cost more than handling the event.
                     replica.push(ReplicaJob::Input(Input::Log(event)));
-                    // Process Raft's job queue, including the log event that was just pushed, right
-                    // here on the disk thread. That is faster than waking the Raft thread to do it.
                     replica.turns.take();
                 }
                 LogOutput::Prefill(plan) => *prefill_thread = start_prefill(plan, disk, job_sender),
@@ -192,8 +176,7 @@ fn log_event(event: LogEvent) {
     }
 }
 
-/// Starts a thread that creates the Raft log's next segment file in advance and fills it with
-/// zeroes, so that later appends to the file are fast. The result is sent to `jobs`.
+/// Starts a thread that prefills the log's next segment file, and sends the result to `jobs`.
 fn start_prefill<D: Disk + Clone + 'static>(
     plan: SegmentPlan,
     disk: &D,

@@ -73,16 +73,12 @@ const POOL_AGE_MAX: Duration = Duration::from_millis(100);
 /// mutual, so an agent uses this type both to accept connections and to open them.
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
-    /// On a server: the gossip keys of the WAN pool.
-    ///
-    /// Both ends of a connection to the server port must prove that they know a shared gossip key,
-    /// normally that of the LAN pool. The LAN keys of two datacenters can differ, for example after
-    /// one has rotated its key. Their servers then use a WAN key for the proof instead.
+    /// On a server: the gossip keys of the WAN pool. The servers of two datacenters use these for
+    /// their proofs if their LAN keys differ, for example after one has rotated its key.
     pub wan_keyring: OnceLock<watch::Receiver<Keyring>>,
-    /// The datacenters whose servers accept our WAN gossip key, but not our LAN gossip key, as the
-    /// shared secret that authenticates a connection. New connections to them try the WAN key
-    /// first. Otherwise each connection would begin with a failed handshake, and fill the logs of
-    /// both servers with warnings.
+    /// The datacenters whose servers accept our WAN gossip key, but not our LAN key. New
+    /// connections to them try the WAN key first, so that they do not each begin with a failed
+    /// handshake and a warning.
     wan_key_users: Mutex<BTreeSet<String>>,
     tls: watch::Receiver<Arc<PortTls>>,
     /// On a server: returns the newest state, which contains the roots of the built-in CA.
@@ -126,9 +122,8 @@ impl OtherKey {
     }
 }
 
-/// Tracks the gossip members that run an old version of Tribune. A peer on the server port normally
-/// has to prove that it knows the gossip key. These members cannot do that, so connections with
-/// them are exempt.
+/// Tracks the gossip members whose version of Tribune is too old to prove that they know the gossip
+/// key. Connections with them are exempt from the proof.
 #[derive(Debug)]
 struct Pool {
     members: watch::Receiver<Members>,
@@ -170,9 +165,7 @@ impl Endpoints {
             return true;
         }
         let is_from_this_machine = peer == own_ip || peer == Ipv4Addr::LOCALHOST;
-        // A connection from this machine may come from any of the machine's IP addresses. So count
-        // it as a match if one of `addresses` belongs to this machine. To test that, try to bind a
-        // socket to the address, which normally succeeds only for a local one.
+        // Binding a socket normally succeeds only for an address of this machine.
         is_from_this_machine
             && addresses
                 .iter()
@@ -230,10 +223,8 @@ impl PortAccess {
         datacenter: &str,
         address: impl ToSocketAddrs + Copy,
     ) -> io::Result<OpenConnection> {
-        // The first byte of the handshake tells the remote server which gossip key we use:
-        // `WITH_WAN_KEY` for the WAN pool's key, or `CLIENT_AGENTS` for the LAN pool's key. If the
-        // remote server rejects one key, we try the other. The LAN key is tried first, unless the
-        // remote datacenter needed the WAN key last time.
+        // The purpose byte selects the gossip key: `WITH_WAN_KEY` the WAN pool's, and
+        // `CLIENT_AGENTS` the LAN pool's.
         let (first_purpose, second_purpose) = if self.wan_key_users().contains(datacenter) {
             (WITH_WAN_KEY, CLIENT_AGENTS)
         } else {
@@ -275,12 +266,10 @@ impl PortAccess {
     ) -> io::Result<OpenConnection> {
         let mut tls_changes = self.tls.clone();
         let tls = tls_changes.borrow_and_update().clone();
-        // With `auto_encrypt`, a client agent gets its TLS certificate from a server after it
-        // starts. A connection for requests (`CLIENT_AGENTS`) needs that certificate, so it cannot
-        // be opened any earlier.
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
-            // Wait until this agent has received its certificate. The wait cannot fail, because the
-            // sender lives as long as the settings.
+            // Requests need the certificate that this agent gets from a server after it starts, so
+            // wait for that. The wait cannot fail, because the sender lives as long as the
+            // settings.
             let mut certificate = tls.settings.own.0.subscribe();
             let _ = certificate.wait_for(Option::is_some).await;
         }
@@ -304,8 +293,7 @@ impl PortAccess {
             let needs_tls = tls.settings.verifies_outgoing;
             let authenticate = async |mut stream| {
                 let is_proven = self.prove(tls, &mut stream, purpose).await?;
-                // `admitted_as` records what the peer of an incoming connection is allowed to do.
-                // This connection is outgoing, so there is nothing to record.
+                // Only the peer of an incoming connection is admitted with a role.
                 let admitted_as = None;
                 let mut session = Session::new(&stream, tls_changes.clone(), admitted_as);
                 session.datacenter = datacenter.map(str::to_owned);
@@ -324,9 +312,8 @@ impl PortAccess {
                 authenticate(stream).await
             };
             match over_tls.await {
-                // TLS is optional, so after any error, connect again without TLS. There is no need
-                // to single out errors that have nothing to do with TLS, such as a wrong gossip
-                // key. They simply recur on the second connection.
+                // TLS is optional, so connect again without it. An error that is unrelated to TLS,
+                // such as a wrong gossip key, simply recurs on the second connection.
                 Err(error) if !needs_tls => {
                     tracing::debug!(%address, %error, "connecting to a server without TLS");
                     authenticate(Stream::Plain(connect(address).await?)).await
@@ -392,8 +379,8 @@ impl PortAccess {
             acceptor: server_challenge,
         };
         let own_proof = own_claim.prove(&self.keys_for(purpose));
-        // Each end proves that it knows the gossip key. Send this agent's proof before verifying
-        // the server's, so that if the two have different gossip keys, the server can log that too.
+        // Send this agent's proof before verifying the server's, so that the server can also log
+        // that the gossip keys differ.
         frame::write(stream, own_proof.as_ref()).await?;
         let server_claim = Claim {
             is_dialler: false,
@@ -430,14 +417,7 @@ impl PortAccess {
         }
 
         let (purpose, peer_challenge) = read_purpose(&mut stream).await?;
-        // `purpose` is the byte with which the peer has announced what the connection is for.
-        // Certificates are checked differently for three kinds of connection: a client agent's
-        // requests, a request for a certificate, and traffic between servers.
-        let tls_purpose = match purpose {
-            CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
-            CERTIFICATES => Purpose::Certificate,
-            _ => Purpose::Servers,
-        };
+        let tls_purpose = tls_purpose_of(purpose);
         let role = match self.admit(&tls, &stream, tls_purpose) {
             Ok(role) => role,
             Err(fault) => {
@@ -476,8 +456,8 @@ impl PortAccess {
             None => self.admit_old(purpose, endpoints)?,
         }
 
-        // `WITH_WAN_KEY` is the same kind of connection as `CLIENT_AGENTS`, but authenticated with
-        // the WAN pool's gossip key. Authentication is over, so treat both alike from here on.
+        // `WITH_WAN_KEY` differs from `CLIENT_AGENTS` only in the gossip key, and authentication is
+        // over.
         let purpose = if purpose == WITH_WAN_KEY {
             CLIENT_AGENTS
         } else {
@@ -536,7 +516,7 @@ impl PortAccess {
             }
         }
 
-        let error = match TlsAcceptor::from(tls.acceptor.clone()).accept(socket).await {
+        match TlsAcceptor::from(tls.acceptor.clone()).accept(socket).await {
             Ok(mut stream) => {
                 // The byte that selects the protocol normally follows the TLS handshake. Consul's
                 // auto-encrypt sends it before the handshake, so it has already been read.
@@ -545,23 +525,24 @@ impl PortAccess {
                 } else {
                     stream.read_u8().await?
                 };
-                return Ok((Stream::Tls(Box::new(stream.into())), byte));
+                Ok((Stream::Tls(Box::new(stream.into())), byte))
             }
-            Err(error) => error,
-        };
+            Err(error) => Err(self.report_failed_tls(tls, peer, error)),
+        }
+    }
 
-        // The TLS handshake has failed, so work out why. If this server has no certificate of its
-        // own, that must be the cause, because the handshake then fails before the peer sends its
-        // certificate.
+    /// Logs why the TLS handshake of an accepted connection has failed, and returns the error.
+    fn report_failed_tls(&self, tls: &PortTls, peer: IpAddr, error: io::Error) -> io::Error {
+        // If this server has no certificate, that must be the cause, because the handshake then
+        // fails before the peer sends its own.
         let lacks_own_certificate = tls.settings.own.0.borrow().is_none();
         let fault = if lacks_own_certificate {
             Some(TlsFault::NoCertificate)
         } else {
             fault_of(&error)
         };
-        // Decide whether the error message should blame the peer or this server. An
-        // `InvalidCertificate` error means that rustls could not use the certificate that the peer
-        // sent, for example because it is malformed.
+        // `InvalidCertificate` means that rustls could not use the peer's certificate, for example
+        // because it is malformed.
         let is_peer_at_fault = matches!(
             rustls_error(&error),
             Some(rustls::Error::InvalidCertificate(_))
@@ -576,10 +557,10 @@ impl PortAccess {
         };
         // An error that is not a known TLS fault, such as a closed connection, is not logged here.
         let Some(fault) = fault else {
-            return Err(error);
+            return error;
         };
         let reason = fault.explain(who, &tls.settings.server_name);
-        Err(self.report(peer, "cannot use TLS with an agent", &reason))
+        self.report(peer, "cannot use TLS with an agent", &reason)
     }
 
     /// Admits a peer that has not proved that it knows the gossip key. This is allowed only if the
@@ -592,13 +573,9 @@ impl PortAccess {
         if endpoints.peer_may_be_at(old_addresses) {
             return Ok(());
         }
-        // Older versions of Tribune cannot prove that they know the gossip key, so we recognize
-        // them by their addresses in the gossip pool. This peer's address is not one of those, but
-        // an older agent may connect from a different address than it advertises.
-        //
-        // So accept the peer if the pool has older agents and also allows unencrypted gossip.
-        // Anyone can join that pool without a key, so insisting on the address would protect
-        // nothing.
+        // An old agent may connect from a different address than it advertises. If the pool allows
+        // unencrypted gossip, anyone can join it without a key, so insisting on the address would
+        // protect nothing.
         if accepts_plain_gossip && !old_addresses.is_empty() {
             return Ok(());
         }
@@ -694,6 +671,15 @@ async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let socket = TcpStream::connect(address).await?;
     set_options(&socket)?;
     Ok(socket)
+}
+
+/// Returns which rules for certificates apply to a connection with this purpose byte.
+fn tls_purpose_of(purpose: u8) -> Purpose {
+    match purpose {
+        CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
+        CERTIFICATES => Purpose::Certificate,
+        _ => Purpose::Servers,
+    }
 }
 
 fn rustls_error(error: &io::Error) -> Option<&rustls::Error> {

@@ -1,10 +1,12 @@
-//! Carries out each `ServerCall`: a request to a server that is not a plain read or write of the
-//! state, such as changing the gossip keys or rotating the CA's root. Also signs the certificates
-//! of client agents. Calls that run a prepared query are passed on to `prepared_queries`.
+//! Carries out each `ServerCall`: a request that is not a plain read or write of the state, such as
+//! changing the gossip keys. Also signs two things for client agents:
 //!
-//! New machines can be set up with a shared token that may only add a node. Such a machine's agent
-//! chooses a secret, and its first certificate request turns that secret into the node's token. The
-//! token's accessor is derived from the node name, so each name can be claimed only once.
+//! - A certificate: `allow_signing` checks the request, and `issue` signs it. A new machine has
+//!   only a shared *setup token*, so its agent makes up a secret, which `add_node` turns into the
+//!   node's ACL token. That token's accessor is derived from the node name, so each name can be
+//!   claimed only once.
+//! - A *permit* (`KeeperNote`), with which agents exchange cached service instances with each other
+//!   while no server is reachable.
 
 mod diagnosis;
 mod mode;
@@ -80,13 +82,10 @@ impl From<String> for AgentRefusal {
 }
 
 const HOUR_MS: u64 = 3_600_000;
-/// While no server is reachable, client agents can still discover services by fetching cached
-/// instances from each other. To take part, an agent needs a permit that a server has signed in
-/// advance. This is how long the permit is valid if ACLs are enabled.
+/// How long an agent's permit to exchange cached service instances is valid if ACLs are enabled.
 const PERMIT_MS_WITH_ACLS: u64 = HOUR_MS;
-/// A client agent needs a permit from a server to share cached service instances with other agents
-/// during an outage. This is how long the permit is valid if ACLs are disabled. It can be much
-/// longer than with ACLs, because the permit does not depend on a token that might be revoked.
+/// How long an agent's permit is valid if ACLs are disabled. It can be much longer than with ACLs,
+/// because the permit does not depend on a token that might be revoked.
 const PERMIT_MS_WITHOUT_ACLS: u64 = 7 * 24 * HOUR_MS;
 
 /// How long `ServerCall::SaveBackup` waits for the backup file to be written. After that it answers
@@ -127,10 +126,9 @@ pub(super) async fn call(
                 Box::pin(links::test_all(&local, &name, &caller)).await,
             ))
         }
-        // When an operator runs `tribune why datacenter`, the server that handles the command asks
-        // other servers to test their connections too. It sends this call without a token, so no
-        // permission can be checked. To limit abuse, a test connects only to known servers, and
-        // only a limited number of tests run at once.
+        // Servers send this call to each other without a token, for `tribune why datacenter`. To
+        // limit abuse, a test connects only to known servers, and only a limited number run at
+        // once.
         ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&local, &name).await)),
         ServerCall::RemoveDatacenter(name) => {
             permissions.await?.require(Resource::Operator.write(""))?;
@@ -183,19 +181,15 @@ pub(super) async fn call(
             permissions.await?.require(Resource::Operator.write(""))?;
             rotate_root(server).await
         }
-        // A client agent asks this server for a signed permit to exchange cached service instances
-        // with other client agents while no server is reachable. The exchanged lists are not
-        // filtered by ACLs, so the agent must be allowed to read all services and all nodes.
+        // The service instances that agents exchange under a permit are not filtered by ACLs, so
+        // the agent must be allowed to read all services and all nodes.
         ServerCall::KeeperNote(certificate) => {
             let permissions = permissions.await?;
             permissions.require(Resource::Service.read("").and_below())?;
             permissions.require(Resource::Node.read("").and_below())?;
-            // This server is about to sign a permit that lets a client agent exchange cached
-            // service instances with other agents. Record in it whether ACLs are enabled, so that
-            // agents can reject permits from the time before ACLs were turned on. While ACLs are
-            // disabled, every caller gets `Permissions::All`.
-            let is_checked = permissions != Permissions::All;
-            sign_keeper_permit(server, certificate, is_checked).ok_or(ClusterError::NoLeader)
+            // While ACLs are disabled, every caller gets `Permissions::All`.
+            let is_token_checked = permissions != Permissions::All;
+            sign_keeper_permit(server, certificate, is_token_checked).ok_or(ClusterError::NoLeader)
         }
     }
 }
@@ -351,20 +345,18 @@ async fn change_keys(
     Ok(CallOutcome::Keyring(keys::carry_out(&pools, request).await))
 }
 
-/// Signs a permit for the client agent with this certificate. While no server is reachable, the
-/// permit lets the agent exchange cached service instances with other client agents.
+/// Signs the permit to exchange cached service instances for the client agent with this
+/// certificate. Returns `None` if this server knows no leader, or cannot sign with the CA's active
+/// root.
 ///
-/// `is_checked` is true if the agent's ACL token was verified, and false if ACLs are disabled. The
-/// flag is recorded in the permit. A permit that depends on a token also expires sooner, because
-/// the token may be revoked.
-///
-/// Returns `None` if this server knows no leader, or cannot sign with the CA's active root.
+/// The permit records `is_token_checked`, so that agents can reject permits from the time before
+/// ACLs were turned on.
 fn sign_keeper_permit(
     server: &Server,
     certificate: [u8; 32],
-    is_checked: bool,
+    is_token_checked: bool,
 ) -> Option<CallOutcome> {
-    let life_ms = if is_checked {
+    let life_ms = if is_token_checked {
         PERMIT_MS_WITH_ACLS
     } else {
         PERMIT_MS_WITHOUT_ACLS
@@ -372,13 +364,12 @@ fn sign_keeper_permit(
     let note = Note {
         certificate,
         until_ms: wall_ms() + life_ms,
-        is_checked,
+        is_checked: is_token_checked,
     };
     let view = server.view();
     let root = view.connect().active()?;
-    // `note` is a permit that lets a client agent fetch any service's instances from other agents.
-    // Do not sign it while this server knows no leader. The server's ACL data may then be outdated,
-    // so the agent's token may already have lost the right to read those instances.
+    // Without a leader, this server's ACL data may be outdated, and the agent's token may already
+    // have lost the right to read the instances.
     if !server.contact().known_leader {
         return None;
     }
@@ -389,9 +380,8 @@ fn sign_keeper_permit(
 
 /// Replaces the active root of the built-in CA.
 async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
-    // `roots`, the CA's root certificates, are needed only further down, but read them first,
-    // because the read waits for a leader. The next line checks `level`, the newest log format that
-    // the cluster may write, and a new cluster sets that only once it has a leader.
+    // Read the CA's roots before checking the cluster's `level` (its newest log format), because
+    // the read waits for a leader. A new cluster sets its level only once it has one.
     let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
     if server.view().system().level >= LEVEL_MESH {
         return mesh::ca::rotate(server)
@@ -400,9 +390,8 @@ async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
             .or_else(|error| error.into_outcome());
     }
 
-    // The normal way to replace the CA's root, used above, writes a log entry that only versions of
-    // Tribune with service mesh support can read. At least one server is older than that. So use
-    // `ConnectCommand::Rotate` instead, which those older servers understand too.
+    // At least one server is too old for the service mesh's log entries. So use
+    // `ConnectCommand::Rotate`, which older servers understand too.
     let active = roots
         .iter()
         .find(|root| root.active)
@@ -448,11 +437,7 @@ pub(super) async fn sign(
 }
 
 /// Checks that the agent that requests a certificate belongs to this datacenter, and that its ACL
-/// token has `node:write` for its node.
-///
-/// A new agent has no token yet, and sends a secret that it has made up instead. It also sends a
-/// setup token, shared by all new machines, in `request.new_node`. If that setup token allows
-/// adding nodes, this function first creates an ACL token with the agent's secret.
+/// token has `node:write` for its node. For a new machine, creates that token first.
 async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<(), AgentRefusal> {
     let CertificateRequest {
         node,
@@ -471,15 +456,13 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     let caller = caller.clone().of_client_agent();
     let resolve_permissions = || server.permissions(caller.clone(), Consistency::Default);
     let permissions = match (resolve_permissions().await, new_node) {
-        // The agent of a new machine makes up the secret of its own ACL token, so the servers deny
-        // that token at first. The agent also sends `shared_token`, which the operator gives to all
-        // new machines, and which allows adding nodes. Use `shared_token` to create the agent's
-        // token, and then look up the permissions again.
-        (Err(ClusterError::Denied(_)), Some((shared_token, node_id))) => {
+        // A new machine's agent has made up its token's secret, so that token is denied at first.
+        // Create it on the authority of the setup token, and look up the permissions again.
+        (Err(ClusterError::Denied(_)), Some((setup_token, node_id))) => {
             add_node(
                 server,
                 request,
-                &shared_token.clone().of_client_agent(),
+                &setup_token.clone().of_client_agent(),
                 node_id,
             )
             .await?;
@@ -490,18 +473,23 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     let allowed =
         permissions.and_then(|permissions| Ok(permissions.require(Resource::Node.write(node))?));
     if let Err(error) = allowed {
-        if let Some(refusal) = not_ready(server, &error) {
-            return Err(refusal);
-        }
-        let message = match error {
-            ClusterError::Denied(_) => {
-                format!("{error}; acl.tokens.agent needs node:write for {node:?}")
-            }
-            _ => error.to_string(),
-        };
-        return Err(message.into());
+        return Err(permission_refusal(server, node, &error));
     }
     refuse_server_name(server, node)
+}
+
+/// Explains to an agent why the check of its token's `node:write` permission has failed.
+fn permission_refusal(server: &Server, node: &str, error: &ClusterError) -> AgentRefusal {
+    if let Some(refusal) = not_ready(server, error) {
+        return refusal;
+    }
+    let message = match error {
+        ClusterError::Denied(_) => {
+            format!("{error}; acl.tokens.agent needs node:write for {node:?}")
+        }
+        _ => error.to_string(),
+    };
+    message.into()
 }
 
 /// Signs a request that `allow_signing` has accepted. Returns the certificate and its chain as PEM.
@@ -556,9 +544,8 @@ async fn sign_agent(
     }
 }
 
-/// A new cluster cannot sign a client agent's certificate until it has a leader and its ACLs are
-/// bootstrapped. If `error` has one of these two temporary causes, returns a `NotReady` refusal
-/// that explains it to the agent. Returns `None` for any other error.
+/// Returns a `NotReady` refusal if `error` has a cause that is temporary in a new cluster: it has
+/// no leader, or its ACLs are not bootstrapped.
 fn not_ready(server: &Server, error: &ClusterError) -> Option<AgentRefusal> {
     Some(AgentRefusal::NotReady(match error {
         ClusterError::NoLeader => "it has no leader",
@@ -588,16 +575,14 @@ fn refuse_server_name(server: &Server, node: &str) -> Result<(), AgentRefusal> {
     Ok(())
 }
 
-/// Creates the ACL token of a new node, with the secret that the node's agent has chosen and sent
-/// in `request`.
+/// Creates the ACL token of a new node, with the secret that its agent has sent in `request`.
 ///
-/// `shared_token` is the setup token that the operator gives to all new machines. It must have the
-/// policy that allows adding nodes. The call fails if another agent has already used the node's
-/// name, because anybody with the setup token could otherwise take over an existing node.
+/// `setup_token` must have the policy that allows adding nodes. Fails if another agent has used the
+/// node's name, because anybody with the setup token could otherwise take over an existing node.
 async fn add_node(
     server: &Server,
     request: &CertificateRequest,
-    shared_token: &Caller,
+    setup_token: &Caller,
     node_id: &str,
 ) -> Result<(), AgentRefusal> {
     let CertificateRequest {
@@ -607,7 +592,7 @@ async fn add_node(
     } = request;
     let cluster: &dyn Cluster = server;
     let token_rows = cluster
-        .read(query::acl(AclQuery::OwnToken), Read::of(shared_token))
+        .read(query::acl(AclQuery::OwnToken), Read::of(setup_token))
         .await;
     let token_rows = token_rows.map_err(|error| {
         not_ready(server, &error).unwrap_or_else(|| format!("auto_encrypt.token: {error}").into())
@@ -631,11 +616,9 @@ async fn add_node(
             Read::of(&Caller::Server),
         )
         .await;
-    // Create a token for this node name only if no agent has used the name before. Otherwise a new
-    // machine could take over an existing node. Even a new node is normally in the catalog already,
-    // because the leader registers the agents that join the gossip pool. So treat the node as
-    // unused if it has the requesting agent's id, and nobody has added metadata or services to it
-    // yet.
+    // Even a new node is normally in the catalog already, because the leader registers the agents
+    // that join the gossip pool. So a node counts as new if it has the requesting agent's id, and
+    // no metadata or services yet.
     let is_new = match &*catalog_entry.map_err(|error| error.to_string())? {
         None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
@@ -654,9 +637,8 @@ async fn add_node(
                 return Ok(());
             }
             Outcome::Refused(refusal) => return Err(refusal.to_string().into()),
-            // The ACL token for the new node was not created, because a token with the same
-            // accessor id exists. That id is derived from the node name, so another agent already
-            // has a token for this name. Fall through to the error below.
+            // A token with the same accessor id exists, so another agent has claimed this node
+            // name.
             _ => {}
         }
     }
@@ -678,10 +660,8 @@ fn new_node_token(server: &Server, request: &CertificateRequest) -> (String, Acl
         datacenter: datacenter.clone(),
     };
     let mut accessor = node_accessor(node, None);
-    // The accessor id of a node's ACL token is derived from the node's name. A secondary datacenter
-    // also mixes in its own name, so that the id cannot collide with a token that is replicated
-    // from the primary. Older versions of Tribune did not do that, so a node that already has a
-    // token with the plain id keeps that id.
+    // A secondary datacenter mixes its own name into the accessor id. Older versions did not, so a
+    // node that already has a token with the plain id keeps that id.
     let existing_token = server.view().acl().get(AclKind::Token, &accessor).cloned();
     let is_secondary = server.view().has_acl_copies() || !federation_driver::is_primary(server);
     let has_older_id = || {

@@ -5,6 +5,7 @@
 //! agents, by changing their gossip tags. The mode belongs to the whole cluster, whereas
 //! `serve_consul_agents` is a setting of one server.
 //!
+//! A change checks that Consul's servers have stopped, stores the mode, and waits for the tags.
 //! Invariant: the cluster does not start serving while one of Consul's servers may still run.
 
 use std::io::{self, ErrorKind};
@@ -42,14 +43,10 @@ pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 /// The limit is short because the check runs while Tribune takes over from Consul, when neither of
 /// them accepts writes.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
-/// During a migration, the servers' gossip tags tell Consul's agents whether to use these servers.
-/// After the operator has switched that on or off, this is how long the response waits for all
-/// servers to update their tags.
+/// How long the response to a change of the mode waits for all servers to update their gossip tags.
 const TAGS_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Why an operator's request to change the cluster's mode is refused. During a migration from or to
-/// Consul, the mode says whether this cluster accepts writes, and whether Consul's agents can see
-/// its servers.
+/// Why an operator's request to change the cluster's mode is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum ModeRefusal {
     #[error(
@@ -86,9 +83,7 @@ enum NeedsData {
     No,
 }
 
-/// Reports the cluster's mode, which says whether it accepts writes (serving) or refuses them
-/// during a migration (standby or withdrawn). If `change` is given, switches to the requested mode
-/// first.
+/// Reports the cluster's mode. If `change` is given, switches to the requested mode first.
 pub(super) async fn call(
     server: &Server,
     change: Option<ModeChange>,
@@ -97,10 +92,8 @@ pub(super) async fn call(
     answer(server, change, NeedsData::Yes, caller).await
 }
 
-/// Carries out an operator's request, made with `-force`, to change whether the cluster accepts
-/// writes. Normally, an empty cluster that is waiting to take over from Consul may not start to
-/// accept writes until data has been migrated or restored from a snapshot. This function skips that
-/// check.
+/// Changes the cluster's mode for a request with `-force`, which lets a cluster start serving
+/// although it has received no data.
 pub(super) async fn force(
     server: &Server,
     change: ModeChange,
@@ -109,8 +102,8 @@ pub(super) async fn force(
     answer(server, Some(change), NeedsData::No, caller).await
 }
 
-/// Reports the cluster's mode, which says whether it accepts writes (serving) or refuses them
-/// (standby or withdrawn). Applies `change` first, if there is one.
+/// Checks the caller's permissions, applies `change` if there is one, and reports the cluster's
+/// mode.
 fn answer(
     server: &Server,
     change: Option<ModeChange>,
@@ -152,16 +145,14 @@ async fn catch_up(server: &Server) -> Result<(), ClusterError> {
 }
 
 /// Waits until this server has caught up with a leader. Only then does it know the cluster's
-/// current mode, which says whether the cluster accepts writes during a migration from or to
-/// Consul.
+/// current mode.
 pub async fn await_current(server: &Server) {
     while catch_up(server).await.is_err() {
         tokio::time::sleep(PROBE_TIME_MAX).await;
     }
 }
 
-/// Changes the cluster's mode, which says whether it accepts writes and whether Consul's agents can
-/// see its servers.
+/// Changes the cluster's mode.
 ///
 /// The outer error means that the cluster could not process the request, for example for lack of a
 /// leader. The inner error explains to the operator why the change is refused.
@@ -184,7 +175,8 @@ async fn carry_out(
 
     let pool = server.profile.calls.lan.as_ref();
     if let Some(pool) = pool
-        && let Err(error) = prepare_pool(pool, &server.profile.datacenter, change).await
+        && let Err(error) =
+            verify_and_announce_stopped(pool, &server.profile.datacenter, change).await
     {
         return Ok(Err(error));
     }
@@ -221,14 +213,9 @@ async fn carry_out(
     Ok(Ok(()))
 }
 
-/// Prepares the gossip pool for a step of a migration, such as taking over from Consul. Verifies
-/// that the Consul servers that should be stopped really are, and then announces by gossip that
-/// they have stopped.
-///
-/// Fails if one of those servers may still be running. A takeover from Consul also fails if
-/// Consul's client agents are in the pool and a Tribune server has `serve_consul_agents` disabled,
-/// because that server would not answer them.
-async fn prepare_pool(
+/// Verifies that the Consul servers that `change` needs stopped really are, and then announces by
+/// gossip that they have stopped.
+async fn verify_and_announce_stopped(
     pool: &PoolHandle,
     datacenter: &str,
     change: &ModeChange,
@@ -236,7 +223,7 @@ async fn prepare_pool(
     let members = pool.watch().borrow().clone();
     let census = PoolCensus::of(&members, datacenter);
     let tribune_servers = servers(&members);
-    let stopped = stopped_servers(change, &census, &tribune_servers)?;
+    let stopped = servers_to_probe(change, &census, &tribune_servers)?;
     let probes = stopped
         .iter()
         .map(|server| probe(server, change, &tribune_servers));
@@ -254,16 +241,13 @@ async fn prepare_pool(
     Ok(())
 }
 
-/// During a migration, returns the Consul servers that should be announced to all agents as
-/// stopped. The caller must first check with `probe` that they really have stopped.
+/// Returns the Consul servers that `probe` must find stopped before the mode changes. These are all
+/// of them for a switch to serving, and otherwise those that the operator has listed.
 ///
-/// These are normally the servers that the operator has listed in `change.stopped`. But if `change`
-/// switches to `Mode::Serving`, Tribune replaces Consul, so the result has all of Consul's servers.
-///
-/// Switching to `Mode::Serving` is refused in two cases:
+/// A switch to serving is refused in two cases:
 /// - A Consul server is alive, and the operator has not listed it as stopped.
 /// - Consul's client agents are in the pool, and a Tribune server is not configured to serve them.
-fn stopped_servers<'a>(
+fn servers_to_probe<'a>(
     change: &ModeChange,
     census: &'a PoolCensus,
     tribune_servers: &[ModeServer],
@@ -315,9 +299,7 @@ async fn probe(
             .any(|tribune| tribune.alive && tribune.address == address.to_string())
     };
     let Some(address) = server.address else {
-        // Without an address, we cannot test whether the Consul server has stopped. Treat this like
-        // a connection attempt that got no answer, which fails the check unless the operator has
-        // declared the server as stopped.
+        // A Consul server without an address cannot be tested, so treat it as unreachable.
         return require_stopped(&server.name, ErrorKind::AddrNotAvailable, change);
     };
     if is_taken(address) {
@@ -350,31 +332,23 @@ fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<
     }
 }
 
-/// Waits until all living Tribune servers have updated their gossip tags after a step of a
-/// migration. If `serves` is true, the tags invite Consul's agents to use these servers. If it is
-/// false, the tags hide them, so that those agents use Consul's own servers.
-///
-/// A timeout is not an error, because the response to the operator shows which servers have not
-/// switched yet.
-async fn await_tags(pool: &PoolHandle, serves: bool) {
+/// Waits until the gossip tags of all living Tribune servers match the new mode. A timeout is not
+/// an error, because the response to the operator shows which servers have not switched yet.
+async fn await_tags(pool: &PoolHandle, is_cluster_serving: bool) {
     let have_all_switched = |members: &Members| {
         servers(members)
             .iter()
             .filter(|server| server.alive)
-            .all(|server| has_switched(server, serves))
+            .all(|server| has_switched(server, is_cluster_serving))
     };
     let mut members = pool.watch();
     drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all_switched)).await);
 }
 
-/// During a migration, a Tribune server's gossip tags decide whether Consul's agents send their
-/// requests to it. Returns true if the tags of `server` are in the wanted state.
-///
-/// `serves` is true if Consul's agents should use Tribune's servers, and false if they should not.
-/// A server with `serve_consul_agents` disabled never offers itself to them, so there is nothing to
-/// wait for if `serves` is true.
-fn has_switched(server: &ModeServer, serves: bool) -> bool {
-    if serves {
+/// True if the server's gossip tags invite Consul's agents in a serving cluster, or hide the server
+/// from them otherwise. A server without `serve_consul_agents` does not invite them in either case.
+fn has_switched(server: &ModeServer, is_cluster_serving: bool) -> bool {
+    if is_cluster_serving {
         server.offered || !server.serves_consul_agents
     } else {
         !server.offered
@@ -491,10 +465,8 @@ fn mode_server(member: &Member) -> Option<ModeServer> {
         address: server_address(member)?.to_string(),
         name: member.name.to_string(),
         alive: member.status != MemberStatus::Failed,
-        // `offered` is true if Consul's agents would use this node as a server. That takes two
-        // things. The tag `ROLE` must mark the node as a server, and the gossip pool must be open
-        // to Consul's agents at all. The tag `TRIBUNE_ROLE` shows the latter, because Tribune sets
-        // it only in pools that they can join.
+        // Consul's agents use this node if `ROLE` marks it as a server, and if they can join the
+        // gossip pool. Tribune sets `TRIBUNE_ROLE` only in pools that they can join.
         offered: tags.get(ROLE) == Some(ROLE_SERVER) && tags.get(TRIBUNE_ROLE).is_some(),
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })
@@ -550,7 +522,7 @@ mod tests {
                 serves_consul_agents,
                 ..ModeServer::default()
             };
-            let names = stopped_servers(&change, &census, &[own]).map(|servers| {
+            let names = servers_to_probe(&change, &census, &[own]).map(|servers| {
                 servers
                     .iter()
                     .map(|server| server.name.as_str())

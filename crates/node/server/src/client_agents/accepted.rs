@@ -1,5 +1,9 @@
 //! Accepts client agents, up to a limit per IP address and a limit in total. A refused agent is
 //! told the reason, and tries another server.
+//!
+//! `ClientConnections` takes each connection from the queue, and `CountedConnection` counts it
+//! against the limits. A `NewAgent` then answers its first message: it signs a certificate, relays
+//! the connection to another datacenter, or goes on to serve the agent's requests.
 
 use std::collections::HashMap;
 use std::io;
@@ -48,7 +52,7 @@ impl ClientConnections {
                 continue;
             };
             let first = &connection.first;
-            let admission = match CountedConnection::of(&counts, first, address, &server) {
+            let admission = match CountedConnection::admit(&counts, first, address, &server) {
                 Ok(_) if agents.len() >= AGENTS_MAX => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
                 admission => admission,
             };
@@ -109,7 +113,7 @@ impl NewAgent {
                 return frame::write_frame(&mut connection.stream, &answer).await;
             }
         };
-        if let Some(reason) = self.refusal(&greeting, hop, &connection.session) {
+        if let Some(reason) = self.reason_to_refuse(&greeting, hop, &connection.session) {
             return self.refuse(connection, reason.into()).await;
         }
 
@@ -141,7 +145,12 @@ impl NewAgent {
 
     /// Checks the first message of a connecting agent, which names its node and datacenter. Returns
     /// the reason to refuse the agent, if there is one.
-    fn refusal(&self, greeting: &Greeting, hop: Option<Hop>, session: &Session) -> Option<String> {
+    fn reason_to_refuse(
+        &self,
+        greeting: &Greeting,
+        hop: Option<Hop>,
+        session: &Session,
+    ) -> Option<String> {
         let Greeting {
             node, datacenter, ..
         } = greeting;
@@ -219,7 +228,7 @@ impl CountedConnection {
     /// Agents of other datacenters are exempt from the limit per address. They connect through the
     /// servers of their own datacenter, so many agents appear to come from one address. Instead,
     /// all of them together may have `REMOTE_AGENTS_MAX` connections.
-    fn of(
+    fn admit(
         counts: &ConnectionCounts,
         first: &FirstMessage,
         address: IpAddr,
@@ -227,10 +236,7 @@ impl CountedConnection {
     ) -> Result<CountedConnection, AgentRefusal> {
         let is_remote = matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer)));
         if is_remote {
-            // Connections are normally limited per IP address. But the agents of another datacenter
-            // are relayed by its servers, so many of them share one address. Give all relayed
-            // connections one common limit instead, by counting them under 0.0.0.0, which no real
-            // peer has.
+            // Count all relayed connections under 0.0.0.0, which no real peer has.
             let shared_address = Ipv4Addr::UNSPECIFIED.into();
             let limit = REMOTE_AGENTS_MAX;
             return CountedConnection::new(counts, shared_address, limit)

@@ -80,8 +80,7 @@ struct Agent {
     memory: AgentsMemory,
     /// The memory budget for this agent's unanswered requests, with one permit per byte.
     requests: Arc<Semaphore>,
-    /// Limits the memory that the server uses for this client agent's subscriptions to changes. One
-    /// permit stands for one byte.
+    /// The memory budget for this agent's subscriptions to changes, with one permit per byte.
     streams: Arc<Semaphore>,
     /// Lets the agent receive only one long answer at a time, since it may read slowly.
     long_answer: Semaphore,
@@ -91,8 +90,7 @@ struct Agent {
     knows_tokens: AtomicBool,
     /// Notified when the agent asks for the server's status.
     asked_status: Notify,
-    /// The server occasionally sends the cluster's status along with the changes that this agent
-    /// has subscribed to, which saves the agent from polling for it. This is when it last did so,
+    /// When the cluster's status was last attached to the changes that are streamed to this agent,
     /// in seconds since the server started.
     status_attached_at_s: AtomicU64,
     /// The sending side of the connection.
@@ -248,20 +246,11 @@ impl AgentConnection {
             number,
         };
         let bytes = work.len();
-        let work = agent_message::decode(&work);
-        // The variant in which a write arrives shows who sent it. A client agent sends `Write`. A
-        // server in a secondary datacenter forwards a write as `WriteIfOwner`, or as `WriteOf` if
-        // it runs an older version of Tribune. Note the sender here, because
-        // `with_caller_and_origin` below erases the difference between these variants.
-        //
-        // The sender matters later for two reasons. A write that was already forwarded must not be
-        // forwarded again. And an older server must not be sent the refusal `NotOwner`, which it
-        // cannot decode.
-        let sender = match work {
-            Ok(AgentWork::WriteOf(..)) => WriteSender::EarlierSecondary,
-            Ok(AgentWork::WriteIfOwner(..)) => WriteSender::Secondary,
-            _ => WriteSender::Client,
-        };
+        let work = agent_message::decode::<AgentWork>(&work);
+        // Note who sent a write, before `with_caller_and_origin` erases the difference. A forwarded
+        // write must not be forwarded again, and an older server cannot decode the refusal
+        // `NotOwner`.
+        let sender = work.as_ref().map_or(WriteSender::Client, write_sender);
 
         let work = match work {
             Err(_) => return handler.fail(ClusterError::UnknownRequest).await,
@@ -285,9 +274,8 @@ impl AgentConnection {
                 return;
             }
             Ok(work) => {
-                // `Origin` identifies a write, so that a retry of it is not applied twice. The
-                // agent will not retry any write whose number is at most `answered`, so the servers
-                // can forget the results of those writes.
+                // The agent will not retry a write whose number is at most `answered`, so the
+                // servers can forget the results of those writes.
                 let own_origin = Origin {
                     process: self.agent.process,
                     sequence: number,
@@ -306,6 +294,16 @@ impl AgentConnection {
             number
         });
         self.running.insert(number, task);
+    }
+}
+
+/// Tells from the variant of a write who sent it: a client agent, or a server in a secondary
+/// datacenter of this or an earlier version.
+fn write_sender(work: &AgentWork) -> WriteSender {
+    match work {
+        AgentWork::WriteOf(..) => WriteSender::EarlierSecondary,
+        AgentWork::WriteIfOwner(..) => WriteSender::Secondary,
+        _ => WriteSender::Client,
     }
 }
 
@@ -579,13 +577,9 @@ impl RequestHandler {
     }
 
     fn status_frame(&self) -> Vec<u8> {
-        // Every reply has a header that names the current leader, and this reply's body holds the
-        // cluster's status. Build the header first, so that the status is at least as new as the
-        // header.
-        //
-        // The agent asks for the status again when a header names a new leader. If an outdated
-        // status arrived under a header that already names the new leader, the agent would see no
-        // reason to ask again.
+        // Build the head first, so that the status is at least as new as the leader that the head
+        // names. The agent asks again only when a head names a new leader, so it would keep an
+        // outdated status that arrived under such a head.
         let head = self.head(Content::Reply);
         let reply = Reply::Status(Box::new(self.agent.server.status()));
         frame::of_parts(&head, &agent_message::encode(&reply))
@@ -618,12 +612,11 @@ impl RequestHandler {
         self.agent.frames.send(self.frame(content, rest)).await;
     }
 
-    /// Frames encoded changes for a subscribed agent, and passes them to `Frames::send_now`.
-    /// Returns false if they cannot be sent without waiting.
+    /// Sends encoded changes to a subscribed agent. Returns false if they cannot be sent without
+    /// waiting.
     ///
-    /// Every `STATUS_INTERVAL_S` seconds, the cluster's status is sent along with the changes. The
-    /// agent then need not poll for the status, which would cost two more packets and wake a
-    /// thread.
+    /// The cluster's status is attached every `STATUS_INTERVAL_S` seconds, because polling for it
+    /// would cost two more packets and wake a thread.
     fn send_now(&self, rows: &[u8]) -> bool {
         if rows.len() > PART_BYTES {
             return false;

@@ -2,6 +2,9 @@
 //! to every server. A link is one thing that must work between them: gossip, the server port, TLS,
 //! the gossip key, the choice of the primary, the caller's token, or replication.
 //!
+//! `test_all` has every server run `test_own`, which tests its connections to the other side. It
+//! also runs `test_data` once, for the primary, the token and replication.
+//!
 //! Invariant: each test opens a new connection, and only to a member of this cluster or of the WAN
 //! pool. Reusing a connection could hide a new firewall rule or an expired certificate.
 
@@ -24,21 +27,17 @@ use tribune_state::Caller;
 
 use super::LocalServer;
 
-/// When testing the link to another datacenter, the time limit for opening a connection, including
-/// the TLS handshake and the check of the gossip key. This is the longest time that agents allow
-/// for a real connection, so the test does not fail on a slow link that works in practice.
+/// The time limit for opening a test connection, including TLS and the check of the gossip key.
+/// Agents allow as long for a real connection, so a slow link that works in practice passes.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
-/// To test the link between two datacenters, this server asks other servers to try connecting
-/// across that link. This is the time limit for one such request. It allows `DIAL_TIME_MAX` for
-/// connecting to the other server, `DIAL_TIME_MAX` for that server's connection attempts, and one
-/// second for the request and the reply.
+/// The time limit for asking another server to test its links: `DIAL_TIME_MAX` to connect to that
+/// server, the same for its own connection attempts, and one second for the request and the reply.
 const ASK_TIME_MAX: Duration = DIAL_TIME_MAX
     .saturating_mul(2)
     .saturating_add(Duration::from_secs(1));
 /// Replication between datacenters is reported as broken if it lags by more than this many seconds.
 const LAG_S_MAX: u64 = 15;
-/// `ServerCall::Report` reports on the replication of the KV keys under a given prefix. This empty
-/// prefix makes it report on all replicated keys.
+/// The key prefix that makes `ServerCall::Report` cover all replicated KV keys.
 const ALL_PREFIXES: &str = "";
 /// The steps of opening a connection to a server, in order: reaching the port, the TLS handshake,
 /// and proving the gossip key.
@@ -316,9 +315,8 @@ async fn ask_server(
         node: format!("a server of {home}"),
         datacenter: direction.from.to_owned(),
     };
-    // A server treats connections from other datacenters differently from those of its own agents,
-    // for example in its connection limits. So if we are connecting to a server outside our own
-    // datacenter (`home`), announce that with `Hop::FromServer`.
+    // A server treats connections from other datacenters differently, for example in its connection
+    // limits, so announce such a connection.
     let hop = (direction.from != home).then_some(Hop::FromServer);
     if let Some(refusal) = greet(&mut stream, &greeting, hop).await? {
         return Err(io::Error::other(refusal));
@@ -341,9 +339,8 @@ async fn test_data(
     outbound: Direction<'_>,
     caller: &Caller,
 ) -> Vec<LinkTest> {
-    // Ask the remote datacenter for its status report. At the same time, test whether it accepts
-    // the caller's ACL token. On success, this future returns the report, paired with the error of
-    // the token test if that test failed.
+    // Yields the remote datacenter's status report, and the error if it refuses the caller's ACL
+    // token.
     let ask_remote = async {
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
         let remote = federation.cluster(outbound.to).await?;
@@ -354,9 +351,8 @@ async fn test_data(
             (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
         }
     };
-    // Fetch our own datacenter's status report with the server's full permissions. It need not be
-    // filtered for the caller, because `ServerCall::WhyDatacenter` has already required the
-    // `operator:read` permission.
+    // The local status report need not be filtered for the caller, because
+    // `ServerCall::WhyDatacenter` has already required `operator:read`.
     let local_report = match server
         .cluster
         .call(ServerCall::Report(ALL_PREFIXES.to_owned()), Caller::Server)
@@ -395,27 +391,10 @@ async fn test_data(
     // are enabled in this datacenter.
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
-    // Choose the two names to compare, to check that both datacenters agree on which is the
-    // primary.
-    //
-    // - If only one datacenter has ACLs enabled, that is a misconfiguration. The other one gets an
-    //   empty name, so that the comparison fails.
-    // - If both have ACLs enabled, compare the primaries that they report.
-    // - If neither has, only the service mesh can need a primary. Compare the reported names if
-    //   both datacenters report one. Otherwise there is nothing to compare, and both names are
-    //   empty.
-    let are_both_set = !local_report.primary.is_empty() && !remote_report.primary.is_empty();
-    let compares_without_acl = are_both_set && !has_acl_here && !has_acl_there;
-    let primary_here = if has_acl_here || compares_without_acl {
-        local_report.primary.as_str()
-    } else {
-        ""
-    };
-    let primary_there = if has_acl_there || compares_without_acl {
-        remote_report.primary.as_str()
-    } else {
-        ""
-    };
+    let primary_here =
+        primary_to_compare(&local_report, has_acl_here, &remote_report, has_acl_there);
+    let primary_there =
+        primary_to_compare(&remote_report, has_acl_there, &local_report, has_acl_here);
     tests.push(compare_primaries(outbound, primary_here, primary_there));
 
     let token_test = if !has_acl_there {
@@ -429,6 +408,26 @@ async fn test_data(
     tests.push(token_test);
     tests.extend(replication_results(inbound, &remote_report));
     tests
+}
+
+/// Returns the primary that a datacenter names in `report`, or an empty name if that does not count
+/// for the comparison with the other datacenter.
+///
+/// With ACLs, the primary counts. So the comparison fails if only one side has ACLs, which is a
+/// misconfiguration. If neither has, only the service mesh can need a primary, and it counts if
+/// both sides name one.
+fn primary_to_compare<'a>(
+    report: &'a DatacenterReport,
+    has_acl_enabled: bool,
+    other_report: &DatacenterReport,
+    other_has_acl_enabled: bool,
+) -> &'a str {
+    let are_both_set = !report.primary.is_empty() && !other_report.primary.is_empty();
+    if has_acl_enabled || (are_both_set && !other_has_acl_enabled) {
+        report.primary.as_str()
+    } else {
+        ""
+    }
 }
 
 /// Checks that two datacenters have the same primary. An empty name means that a datacenter has

@@ -132,29 +132,26 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
     fingerprints.into_iter().flatten().collect()
 }
 
-/// Checks whether this datacenter can become the primary datacenter, and starts making it the
-/// primary. If the old primary is reachable, it is asked to give up its role.
+/// Checks whether this datacenter can become the primary, and starts the promotion. Returns the
+/// report of the checks, whether or not a promotion follows.
 ///
 /// A forced promotion takes effect before this function returns. Otherwise, a background task
-/// completes it. The result is the report of the checks, whether or not a promotion follows.
+/// completes it.
 async fn promote(
     server: &Server,
     caller: &Caller,
     permissions: &Permissions,
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
-    // To become the primary, this datacenter must be able to tell whether it has missed any writes.
-    // That takes a record of the writes that it has made and replicated. The record is kept only
-    // once all of this datacenter's servers run a version of Tribune that supports it.
+    // A new primary needs the record of its writes and copies, to tell whether it has missed any.
+    // That record begins only once all of its servers have been upgraded.
     if !server.view().copies().has_begun() {
         let name = &server.profile.datacenter;
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
 
-    // When replication starts or restarts, this datacenter compares all its ACLs and configuration
-    // entries with the primary's. Until that is done, we cannot tell whether both have the same
-    // data, so `check` below refuses to make this datacenter the primary. If the primary is
-    // reachable, give the comparison a moment to finish.
+    // After replication starts, a promotion is blocked until all rows have been compared with the
+    // primary's. If the primary is reachable, give that comparison a moment to finish.
     let peers = reconcile::survey(server).await;
     wait_briefly_while(|| {
         let current = CurrentContext::of(server);
@@ -162,7 +159,7 @@ async fn promote(
         promotion::is_planned(context, &peers) && promotion::is_comparing(context)
     })
     .await;
-    let report = check(server, caller, permissions, &peers).await;
+    let report = check_promotion(server, caller, permissions, &peers).await;
     let is_blocked = !report.obstacles.is_empty() && !options.is_forced;
     if options.is_dry_run || is_blocked {
         return Ok(report);
@@ -172,17 +169,12 @@ async fn promote(
     if promotion::is_outdated(current.context(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
-    // `claim` is the record that announces this datacenter as the new primary. It is `None` if this
-    // datacenter is already the primary, and all reachable datacenters know that. There is then
-    // nothing to do.
+    // There is no claim to make if this datacenter is already the primary, and all reachable
+    // datacenters know that.
     let Some(claim) = promotion::claim(current.context(), &peers) else {
         return Ok(report);
     };
     let old_primary = &report.previous;
-    // If the old primary is reachable, ask it to step down. In a normal promotion, this function
-    // then returns, and a background task finishes making this datacenter the primary. If the old
-    // primary refuses, the promotion fails. A forced promotion instead carries on below, whatever
-    // the old primary has answered.
     if promotion::is_planned(current.context(), &peers) {
         match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) if !options.is_forced => {
@@ -190,13 +182,9 @@ async fn promote(
                 return Ok(report);
             }
             Ok(()) => {
-                // The old primary datacenter has stepped down. Fetch its last changes, using this
-                // datacenter's replication token. That token may be broken, which could be why the
-                // operator is forcing this promotion. So if the fetch fails, try again with the
-                // operator's token.
-                //
-                // `current` is a snapshot of our state from before the old primary stepped down.
-                // That does no harm, because only the replication token is taken from it.
+                // Fetch the old primary's last changes with the replication token, or else with the
+                // operator's. A broken replication token could be why the promotion is forced.
+                // `current` predates the hand-over, but only the token is taken from it.
                 let has_caught_up =
                     reconcile::catch_up(server, old_primary, &current.context().token()).await;
                 if !has_caught_up {
@@ -213,8 +201,7 @@ async fn promote(
         }
     }
 
-    // The promotion is forced, so make this datacenter the primary right away. Normally a
-    // background task would do that later.
+    // The promotion is forced, so take the role of primary at once.
     retry_until_stored(|| {
         let command =
             promotion::take_over(CurrentContext::of(server).context(), Some(claim.clone()));
@@ -227,7 +214,7 @@ async fn promote(
 
 /// Reports which data would be lost if this datacenter became the primary, and what prevents it
 /// from becoming the primary.
-async fn check(
+async fn check_promotion(
     server: &Server,
     caller: &Caller,
     permissions: &Permissions,
@@ -327,10 +314,8 @@ async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Makes one attempt to write `claim`, the record that names the new primary datacenter, to this
-/// datacenter's Raft log. Returns true if the record is stored, even if a concurrent call stored
-/// it. Returns false if a concurrent change to the replication setup made the write ineffective, so
-/// that it must be tried again.
+/// Makes one attempt to store the new primary's claim in this datacenter. Returns true if the claim
+/// is stored, even by a concurrent call, and false if the attempt must be repeated.
 async fn try_follow_claim(server: &Server, claim: &Claim) -> Result<bool, CallError> {
     let current = CurrentContext::of(server);
     if current.context().claim() == Some(claim) {
@@ -349,12 +334,8 @@ async fn store_ownership(server: &Server, command: Command) -> Result<bool, Call
         .map_err(|error| error.to_string().into())
 }
 
-/// Calls `attempt` until it returns true, at most `ATTEMPTS_MAX` times.
-///
-/// `attempt` proposes a Raft command that records which datacenter is the primary. It returns false
-/// if the state machine ignored the command, because the replication setup changed after the
-/// command was built. The same command would be ignored again, so `attempt` must build a new one
-/// from the current state each time.
+/// Calls `attempt` until it returns true, at most `ATTEMPTS_MAX` times. `attempt` must build its
+/// command from the current state each time, because an outdated command would be ignored again.
 async fn retry_until_stored<F>(mut attempt: impl FnMut() -> F) -> Result<(), CallError>
 where
     F: Future<Output = Result<bool, CallError>>,

@@ -23,12 +23,11 @@ use super::{
 };
 use crate::Server;
 
-/// The longest time that a blocking query to the replicated datacenter waits for a change before it
-/// is repeated.
+/// The longest time that a blocking query to the source datacenter waits for a change before it is
+/// repeated.
 pub(super) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
-/// A task that replicates data from another datacenter sometimes has to pause until this server's
-/// own state changes, for example until the local Raft leader has stored the fetched rows. This is
-/// how often the paused task checks for a change.
+/// How often a paused replication task checks whether this server's state has changed, for example
+/// because the leader has stored the fetched rows.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Copies the rows of `scope` from the datacenter `source`, until the future is dropped.
@@ -54,9 +53,8 @@ pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
                 return;
             };
             follower = returned;
-            // This step has compared all local rows with the other datacenter's. Pause afterwards,
-            // so that these comparisons use at most about half of a thread even if the rows there
-            // change all the time.
+            // Pause after comparing all rows, so that comparisons use at most about half of a
+            // thread even if the source's rows change all the time.
             sleep(began.elapsed().min(POLL_INTERVAL)).await;
             step
         } else {
@@ -113,16 +111,13 @@ impl ScopeCopy<'_> {
                 }
                 () = until_outdated(POLL_INTERVAL), if is_interruptible => FollowInput::Woken,
             },
-            // A server in this datacenter or in the datacenter `source` runs an older version of
-            // Tribune, so we cannot ask `source` for only the rows that have changed. Read all the
-            // rows to be replicated instead.
+            // A server in one of the two datacenters runs an earlier version, so the source cannot
+            // be asked for only its changes. Read all of its rows instead.
             FollowStep::AskEarlier(waits_for_change) => {
                 let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
-                // Wait until the replicated rows change in the datacenter `source`. Stop early if
-                // something changes on this server that affects replication, for example if the
-                // server becomes the Raft leader (`until_outdated`). Stopping early cannot lose a
-                // change, because all rows are read from `source` afterwards in any case.
+                // Ending this wait early cannot lose a change, because all of the source's rows are
+                // read afterwards.
                 if waits_for_change {
                     tokio::select! {
                         changed = rolling_upgrade::change(&*remote, scope, &token, index) => {
@@ -158,9 +153,8 @@ impl ScopeCopy<'_> {
                         "cannot revoke the tokens of logins that have ended"
                     );
                 }
-                // We have asked the primary datacenter to delete some revoked tokens, and need not
-                // remember whether that worked. If the primary has deleted a token, replication
-                // will show us the deletion. If it has not, we will ask it again later.
+                // A failure need not be remembered. Replication shows which tokens the primary has
+                // deleted, and it is asked again later for the others.
                 FollowInput::RevocationsSent
             }
             FollowStep::Pause(time) => {

@@ -2,10 +2,11 @@
 //! routing writes to the datacenter that owns them, and moving the primary. See ADR 34.
 //!
 //! A copy is the rows that this datacenter replicates from another one, its source. A scope names
-//! one kind of such rows, such as the ACL objects.
+//! one kind of such rows, such as the ACL objects. A secondary datacenter decides every request
+//! with its own copies, so it keeps working while the primary is unreachable.
 //!
-//! A secondary datacenter decides every request with its own copies, so it keeps working while the
-//! primary is unreachable.
+//! `reconcile` is the main loop, which runs one `follow` task for each scope. `calls` answers
+//! operators and other datacenters. This file holds the helpers that they share.
 
 pub(super) mod calls;
 mod follow;
@@ -42,9 +43,8 @@ use super::Server;
 
 /// How often a background task checks for changes in this server's state, role or settings.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Some requests must wait for replication between datacenters to make progress, for example until
-/// a forwarded write has been replicated back. This is how often a waiting request checks this
-/// server's state.
+/// How often a request checks this server's state while it waits for replication, for example until
+/// a forwarded write has been replicated back.
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a server keeps retrying a write while the role of primary passes from one datacenter to
 /// another. This must stay shorter than the time for which a client agent waits for the server's
@@ -192,8 +192,6 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
     let current = CurrentContext::of(server);
     let context = current.context();
     let token = current.context().token();
-    // Check each kind of data that is replicated from the primary datacenter: ACL data and
-    // configuration entries.
     for scope in context.owned_scopes() {
         // The position in the primary's log up to which this datacenter has replicated `scope`.
         let cursor = context
@@ -214,14 +212,11 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
                     follow::changes(server, context.primary(), query, &token, no_wait).await?;
                 answer.is_some_and(|answer| !answer.has_news)
             }
-            // The caller wants to know whether this datacenter may start its service mesh. That
-            // requires the primary's intentions, but not its ACL tokens. So do not hold the mesh up
-            // just because the first replication of the ACL data has not finished.
+            // The caller waits to start the service mesh, which needs the primary's intentions but
+            // not its ACL tokens. So do not wait for the first replication of the ACL data.
             None if scope == CopyScope::Access => true,
-            // Replication has not stored a position in the primary's log for the configuration
-            // entries, so we cannot ask the primary whether it has newer changes. Use the status of
-            // the local replication task instead. That task clears `behind_since` when it has
-            // caught up with the primary.
+            // Without a position in its log, the primary cannot be asked for newer changes. Use the
+            // status of the local replication task instead.
             None => state(server)
                 .status(&scope)
                 .is_some_and(|status| status.behind_since.is_none()),

@@ -61,12 +61,9 @@ pub(super) async fn run(server: Server) {
             has_new_members,
         );
         logger.report(&server, current.context());
-        // Decide whether this loop may poll less often, which it may if there are no other
-        // datacenters.
-        //
-        // The exception is a rolling upgrade. The reconciler can do nothing until all servers run a
-        // version that supports it, which `has_begun` shows. Nothing wakes the loop when the last
-        // server is upgraded, so it must poll frequently until then.
+        // Without other datacenters, this loop may poll less often. During a rolling upgrade
+        // (before `has_begun`) it may not, because nothing wakes it when the last server is
+        // upgraded.
         let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.context());
         drop(current);
         let has_changed_state = carry_out(&server, step).await;
@@ -74,9 +71,6 @@ pub(super) async fn run(server: Server) {
             continue;
         }
 
-        // While there are no other datacenters, this loop has little to do, so it sleeps for
-        // `ALONE_INTERVAL` instead of the short `POLL_INTERVAL`. A change in the WAN gossip pool
-        // ends that sleep early, because another datacenter may have joined.
         let pause = if is_quiet {
             ALONE_INTERVAL
         } else {
@@ -91,17 +85,15 @@ pub(super) async fn run(server: Server) {
         tokio::select! {
             () = sleep(pause) => {}
             () = state(&server).changed.notified() => {}
-            // End the sleep early if the WAN gossip pool changes. If the pool is not being watched,
-            // the future returns false. That does not match the pattern `true`, so `select!`
-            // ignores this branch and keeps waiting.
+            // A change in the WAN pool may mean that another datacenter has joined. If the pool is
+            // not watched, the future returns false, and `select!` ignores this branch.
             true = has_pool_changed => {}
         }
     }
 }
 
-/// Servers announce in their gossip tags which datacenter was last promoted to primary, along with
-/// a counter that rises with each promotion. Returns the highest counter that any of `members`
-/// announces, and the name of the datacenter that goes with it.
+/// Returns the newest promotion that `members` announce in their gossip tags: its term, which rises
+/// with each promotion, and the name of the promoted datacenter.
 fn newest_promotion(members: &[Member]) -> Option<(u64, &str)> {
     let promotions = members.iter().filter_map(|member| {
         let (term, primary) = member.tags.get(PROMOTION)?.split_once('/')?;
@@ -110,9 +102,8 @@ fn newest_promotion(members: &[Member]) -> Option<(u64, &str)> {
     promotions.max()
 }
 
-/// Performs the I/O for the `OwnershipReconciler`, the state machine that decides which datacenter
-/// is the primary. Starts with `step`, and continues until the state machine is idle or asks for a
-/// write to the Raft log. Returns true if there was such a write and it succeeded.
+/// Carries out the reconciler's steps, starting with `step`, until it is idle or asks for a write
+/// to the Raft log. Returns true if there was such a write and it succeeded.
 async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
     let reconciler = &state(server).reconciler;
     loop {
@@ -145,7 +136,6 @@ async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
 /// Fetches and stores the ACL data and configuration entries that the datacenter `peer` has and
 /// this one lacks. This runs before this datacenter becomes the primary. Returns false if it fails.
 pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> bool {
-    // `owned_scopes` are the data that the primary owns: ACLs and configuration entries.
     let scopes = CurrentContext::of(server).context().owned_scopes();
     let results = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
     for error in results.iter().filter_map(|result| result.as_ref().err()) {
@@ -158,13 +148,11 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
         );
     }
 
-    // Do not report success until this datacenter has the mesh's CA roots. If it became the primary
-    // without them, it would start a new trust domain.
+    // Catching up is not complete without the mesh's CA roots, or the new primary would start a new
+    // trust domain. A former primary needs no copy, because its own roots belong to that domain.
     let current = CurrentContext::of(server);
     let context = current.context();
     let has_primary_roots = context.view.mesh_ca().primary.is_some();
-    // If this datacenter was the primary before, it needs no copy of the mesh's CA roots. Its own
-    // roots already belong to the mesh's trust domain.
     let has_roots = !context.settings.has_mesh || context.was_primary() || has_primary_roots;
     has_roots && results.iter().all(Result::is_ok)
 }
@@ -303,13 +291,9 @@ fn announce(server: &Server, context: ServerContext<'_>) {
     let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
     let has_bad_token = errors.any(CopyError::is_about_token);
     drop(statuses);
-    // Servers gossip the name of their primary datacenter so that a disagreement about it can be
-    // detected. A disagreement matters only if data is replicated from the primary, so the name is
-    // left out otherwise.
-    //
-    // ACL data is replicated if ACLs are enabled. Configuration entries are replicated if the mesh
-    // is enabled and this datacenter is part of a federation, in which case its state has an
-    // `ownership` record that names the primary.
+    // The primary's name is gossiped so that a disagreement about it can be detected. That matters
+    // only if rows are replicated from the primary: ACL data, or the configuration entries of a
+    // federated mesh.
     let shares_entries = context.settings.has_mesh && context.view.copies().ownership().is_some();
     let has_shared_rows = context.settings.has_acl || shares_entries;
     let announcement = Announcement {
@@ -366,8 +350,8 @@ impl Followers {
 #[derive(Default)]
 struct ChangeLogger {
     primary: Option<String>,
-    /// The configuration may name this datacenter as the primary, while something prevents it from
-    /// taking that role. This is the reason that was last logged for that, if there is one.
+    /// The reason that was last logged for why this datacenter cannot become the primary, although
+    /// its configuration names it.
     obstacle: Option<String>,
 }
 
@@ -379,37 +363,37 @@ impl ChangeLogger {
 
     fn report_primary(&mut self, context: ServerContext<'_>) {
         let primary = context.primary();
-        let configured = &context.settings.primary;
-        if self.primary.as_deref() != Some(primary) {
-            let is_moved_by_promotion = context.claim().is_some() && primary != configured;
-            if is_moved_by_promotion {
-                tracing::info!(
-                    primary,
-                    configured,
-                    "a promotion has moved the primary datacenter: update primary_datacenter at \
-                     your next change of the configuration"
-                );
-                if context.is_primary() && !context.settings.initial_management.is_anonymous() {
-                    tracing::warn!(
-                        "acl.tokens.initial_management becomes a management token of all \
-                         datacenters once primary_datacenter names this one: remove it unless you \
-                         want that"
-                    );
-                }
-            } else if self.primary.is_some() {
-                tracing::info!(primary, "the primary datacenter has changed");
-            }
-            self.primary = Some(primary.to_owned());
+        if self.primary.as_deref() == Some(primary) {
+            return;
         }
+        let configured = &context.settings.primary;
+        let is_moved_by_promotion = context.claim().is_some() && primary != configured;
+        if is_moved_by_promotion {
+            tracing::info!(
+                primary,
+                configured,
+                "a promotion has moved the primary datacenter: update primary_datacenter at \
+                 your next change of the configuration"
+            );
+            if context.is_primary() && !context.settings.initial_management.is_anonymous() {
+                tracing::warn!(
+                    "acl.tokens.initial_management becomes a management token of all \
+                     datacenters once primary_datacenter names this one: remove it unless you \
+                     want that"
+                );
+            }
+        } else if self.primary.is_some() {
+            tracing::info!(primary, "the primary datacenter has changed");
+        }
+        self.primary = Some(primary.to_owned());
     }
 
     fn report_obstacle(&mut self, server: &Server, context: ServerContext<'_>) {
         let obstacle = lock(&state(server).reconciler)
             .obstacle()
             .map(str::to_owned);
-        // The setting `primary_datacenter` may name this datacenter, but have no effect because
-        // another datacenter has since been promoted to primary. `ignored_setting` returns a
-        // warning for the operator in that case.
+        // The setting `primary_datacenter` is ignored if another datacenter has since been
+        // promoted.
         let obstacle = obstacle.or_else(|| context.ignored_setting());
         if let Some(reason) = &obstacle
             && obstacle != self.obstacle

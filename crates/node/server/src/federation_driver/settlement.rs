@@ -3,7 +3,8 @@
 //!
 //! A *copy* is a set of rows that this datacenter replicates from another one, its *source*. A
 //! `CopyScope` names such a set, for example the keys below a prefix. A *head* is what a datacenter
-//! reports about its log: its position, and the writes that it has seen.
+//! reports about its log: its position, and the writes that it has seen. A *conflict* is a row that
+//! differs between a copy and its source.
 //!
 //! Keeping the copy's rows overwrites those of the source. So that is refused unless the heads show
 //! that no newer write would be undone. An operator who names the rows overrides this check.
@@ -26,21 +27,13 @@ use super::reconcile::{self, ATTEMPTS_MAX};
 use super::{CallError, CurrentContext, follow, link, source_error, store, wait_briefly_while};
 use crate::Server;
 
-/// What other datacenters have reported about one kind of replicated data, such as ACLs or a KV
-/// prefix. Each report (a `SourceHead`) has the datacenter's log position, and says which writes it
-/// has seen.
+/// The heads (log position and seen writes) that other datacenters have reported for one scope.
 struct ScopeHeads {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// What the other datacenters, apart from `source`, have reported about the writes that they
-    /// have seen. Each report is paired with the datacenter's name. A datacenter that cannot give
-    /// such a report, for example because it runs an older version of Tribune, may be missing.
-    ///
-    /// An operator can resolve a replication conflict by overwriting rows in the datacenter
-    /// `source` with ours. A third datacenter may have seen a newer write to those rows, which
-    /// would then be undone, and these reports reveal that. An operator who lists the rows by name
-    /// accepts this risk, so no reports are fetched and the list is empty.
+    /// The heads of the datacenters other than `source`, each with its name. They reveal a newer
+    /// write that overwriting the source would undo. Empty if the operator has named the rows.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
@@ -58,9 +51,8 @@ pub(super) fn list(
     }
 }
 
-/// Resolves the conflicts that `settlement` selects between this datacenter's rows and those of the
-/// datacenter that it replicates. `settlement.keep` says whose rows win. Returns the conflicts that
-/// were resolved.
+/// Settles the conflicts that `settlement` selects, and returns them. `settlement.keep` says
+/// whether the copy's rows or the source's rows win.
 pub(super) async fn settle(
     server: &Server,
     caller: &Caller,
@@ -70,16 +62,11 @@ pub(super) async fn settle(
     let (mut current, mut chosen) = choose(server, permissions, settlement)?;
     if settlement.keep == Side::Copy {
         let mut heads = Vec::new();
-        // The operator wants to resolve replication conflicts by writing this datacenter's rows to
-        // the datacenter that we replicate from. That could undo a newer write from another
-        // datacenter, so we normally check for one. An operator who lists the rows by name accepts
-        // that risk, and the check is skipped.
+        // An operator who names the rows accepts the risk of undoing a newer write.
         let checks_heads = settlement.names.is_empty();
         for (scope, stream) in current.view.copies().streams() {
-            // `chosen` holds the conflicting rows that the operator wants to resolve. The code
-            // below waits for one kind of replicated data (`scope`) to catch up, so skip the kinds
-            // that have none of those rows. If no conflicts were found at all, wait for every kind,
-            // because the conflicts that the operator means may only appear once replication has
+            // Skip the scopes without a chosen row. But if no row was chosen, wait for every scope,
+            // because the conflicts that the operator means may appear only once replication has
             // caught up.
             if !chosen.is_empty() && !has_chosen_row(scope, &chosen) {
                 continue;
@@ -99,8 +86,7 @@ pub(super) async fn settle(
             });
         }
 
-        // While we waited for replication to catch up, other rows may have come into conflict or
-        // ceased to. So look up again which rows to resolve.
+        // Choose the rows again, because conflicts may have appeared or ended during the wait.
         (current, chosen) = choose(server, permissions, settlement)?;
         // A conflict that has appeared in a skipped scope stays open, because nothing shows that
         // this copy is up to date in that scope.
@@ -111,17 +97,13 @@ pub(super) async fn settle(
                 check_heads(&current, &chosen, scope_heads)?;
             }
         }
-        // The operator is resolving the conflicting rows in `chosen` in favour of this datacenter,
-        // so our versions will be written to the source datacenter. Check that the source will also
-        // get the ACL policies and roles to which those rows refer. Also check that the source's
-        // configuration entries will still be valid afterwards.
+        // The source must also get the ACL policies and roles to which the chosen rows refer, and
+        // its configuration entries must stay valid.
         settle::check_links(current.context(), &chosen)?;
         settle::check_entries(current.context(), &chosen)?;
     } else {
-        // The operator is resolving the conflicting rows in `chosen` in favour of the datacenter
-        // that we replicate from. Any of those rows that exists only in our datacenter will
-        // therefore be deleted. Refuse if a remaining token or role still refers to an ACL policy
-        // or role that would be deleted.
+        // Keeping the source's rows deletes the chosen rows that exist only here. Refuse if a
+        // remaining token or role refers to such an ACL policy or role.
         settle::check_users(current.context(), &chosen)?;
     }
 
@@ -155,9 +137,7 @@ pub(super) async fn settle(
     Ok(settled)
 }
 
-/// Checks that it is safe to overwrite the rows in `chosen` in other datacenters with the content
-/// that they have here. `heads` holds each other datacenter's report of the writes that it has
-/// seen. The check fails if one of those datacenters may have a newer write to a chosen row.
+/// Fails if the heads show that another datacenter may have a newer write to a row in `chosen`.
 fn check_heads(
     current: &CurrentContext,
     chosen: &BTreeSet<RowId>,
@@ -171,9 +151,8 @@ fn check_heads(
     Ok(())
 }
 
-/// Finds the rows whose replication conflicts the operator's request `settlement` asks to resolve.
-/// A row has a conflict if it differs between this datacenter and the one that we replicate from.
-/// Returns the snapshot of this server's state that was searched, and the ids of the rows.
+/// Finds the conflicts that `settlement` selects. Returns the snapshot of this server's state that
+/// was searched, and the ids of the rows.
 fn choose(
     server: &Server,
     permissions: &Permissions,
@@ -202,13 +181,9 @@ impl From<SettleError> for CallError {
     }
 }
 
-/// Waits until this datacenter has replicated all changes that the datacenter `source` has made to
-/// the data in `scope`. Returns how far the Raft log of `source` has advanced, and which writes
-/// `source` has seen.
-///
-/// An operator may resolve replication conflicts by overwriting rows in `source` with this
-/// datacenter's rows. If this datacenter were behind, it would not know of a recent change in
-/// `source`, such as the revocation of a token, and could undo that change.
+/// Waits until the copy of `scope` has all changes of the datacenter `source`, and returns that
+/// datacenter's head. A copy that is behind could undo a recent change, such as the revocation of a
+/// token.
 async fn await_changes(
     server: &Server,
     scope: &CopyScope,
@@ -238,19 +213,13 @@ async fn await_changes(
     };
     let answer = answer
         .map_err(|error| outdated_copy(source, &format!("{}{advice}", source_error(error))))?;
-    // Before the operator may overwrite rows in the datacenter `source` with ours, we must have
-    // replicated all of its changes, or we could undo one of them. `answer` is `None` if `source`
-    // runs an older version of Tribune, which cannot report its changes. We then cannot be sure, so
-    // refuse the operator's request.
+    // A source that runs an older version cannot report its changes, so the copy may be behind.
     let answer = answer.ok_or_else(|| outdated_copy(source, &CopyError::NoLineage))?;
 
     let wanted = answer.head.position;
-    // Replication has caught up once it has reached `wanted`, the current position in the log of
-    // the datacenter `source`. That log is divided into epochs: each election, restore or recovery
-    // begins a new one. Two positions can be compared only if they are in the same epoch.
+    // Two log positions can be compared only within one epoch. Each election, restore or recovery
+    // begins a new epoch.
     let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
-    // `has_news` is false if the datacenter `source` had no changes that we have not replicated
-    // yet. There is nothing to wait for in that case.
     let has_caught_up = wait_briefly_while(|| answer.has_news && !has_arrived()).await;
     if has_caught_up {
         Ok(answer.head)
@@ -259,9 +228,8 @@ async fn await_changes(
     }
 }
 
-/// Builds the error message for refusing `-keep=copy`, the flag that overwrites the rows in the
-/// datacenter `source` with the local ones. It is refused because recent changes in `source` may
-/// not have been replicated here yet.
+/// Builds the message that refuses `-keep=copy`, because the copy may lack recent changes of the
+/// datacenter `source`.
 fn outdated_copy(source: &str, reason: &dyn Display) -> String {
     format!(
         "this copy may lack changes of {source}, which -keep=copy would undo: {reason}. Nothing \
@@ -269,9 +237,8 @@ fn outdated_copy(source: &str, reason: &dyn Display) -> String {
     )
 }
 
-/// Asks every known datacenter, except this one and `source`, which writes to the data in `scope`
-/// it has seen. `scope` selects one kind of replicated data, such as the ACLs. The result leaves
-/// out a datacenter that has ACLs disabled, or whose version of Tribune does not support the query.
+/// Asks every known datacenter, except this one and `source`, for its head in `scope`. Leaves out a
+/// datacenter that has ACLs disabled, or whose version is too old for the query.
 async fn heads_of_other_copies(
     server: &Server,
     scope: &CopyScope,
@@ -344,11 +311,8 @@ async fn overwrite_source(
     Ok(())
 }
 
-/// Makes the writes that are needed in this datacenter to resolve the replication conflicts of the
-/// rows in `chosen`. Retries if a concurrent write changes those rows.
-///
-/// `keep` says whether the local rows or those of the datacenter `source` win. If the local rows
-/// win, the caller must first write them to `source` with `overwrite_source`.
+/// Settles the conflicts of the rows in `chosen` in this datacenter, and retries if a concurrent
+/// write changes them. If the copy's rows win, the caller must first call `overwrite_source`.
 async fn settle_here(
     server: &Server,
     scope: &CopyScope,

@@ -1,6 +1,7 @@
-//! Collects the facts of a diagnosis from this server's state, its gossip pools and the leader.
-//! A *diagnosis* is the search for a cluster's problems. The crate `tribune_diagnosis` derives the
-//! problems from these facts.
+//! Collects the facts from which the crate `tribune_diagnosis` derives a cluster's problems.
+//!
+//! First `leader_facts` asks the leader for what only it knows. Then `facts` adds what this server
+//! knows from its state and its gossip pools.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -76,13 +77,13 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
         ask(server, Signal::Failures),
         ask(server, Signal::Calls(PairSelection::Failing)),
     );
-    // We have just asked the leader which calls between services are failing. Its reply happens to
-    // include its current time. Use that to estimate how far this server's clock is off, so that
-    // the operator can be warned about a wrong clock.
+    // The leader's list of failing calls includes its current time, which shows how far this
+    // server's clock is off.
     if let Ok(SignalOutcome::Calls(list)) = &failing_calls {
         let request_span_s = asked_at_s..=now_s();
         update_clock_offset(server, &request_span_s, list.now_s.cast_signed());
     }
+    // A reply of an unexpected type is taken to mean that the leader runs an older version.
     LeaderFacts {
         absence: None,
         last_contact_ms: server.contact().last_contact_ms,
@@ -90,9 +91,7 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
             SignalOutcome::Members(members) => Ok(health_of(&members)),
             _ => Err(UncheckedReason::OldServers),
         }),
-        // Nodes can keep local files in sync with KV keys, and report the result to the leader.
-        // This field lists the reports of the nodes that could not apply their keys. A reply of an
-        // unexpected type is taken to mean that the leader runs an older version of Tribune.
+        // The reports of the nodes that could not apply KV keys to their local files.
         refusals: failures.and_then(|outcome| match outcome {
             SignalOutcome::Reports(reports, _) => Ok(reports),
             _ => Err(UncheckedReason::OldServers),
@@ -104,17 +103,16 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
     }
 }
 
-/// Updates the estimate of how far this server's clock is ahead of the leader's clock. The server
-/// publishes the estimate by gossip, so that a diagnosis on any server can warn about a wrong
-/// clock.
+/// Updates the estimate of how far this server's clock is ahead of the leader's. The estimate is
+/// gossiped, so that any server can warn about a wrong clock.
 ///
-/// `own_s` is the period, on this server's clock, from sending a request to the leader until
-/// receiving the reply. `leader_s` is the leader's time in that reply. If the clocks agree,
-/// `leader_s` lies within `own_s`. Otherwise its distance from `own_s` is the offset.
-fn update_clock_offset(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
+/// If the clocks agree, the time in the leader's reply (`leader_s`) lies within the period that the
+/// request took on this server's clock (`request_span_s`). Otherwise its distance from that period
+/// is the offset.
+fn update_clock_offset(server: &Server, request_span_s: &RangeInclusive<i64>, leader_s: i64) {
     let offset_s = &server.profile.calls.diagnosis.clock_offset_s;
     let announced_s = *offset_s.borrow();
-    let next_s = next_clock_offset_s(announced_s, own_s, leader_s);
+    let next_s = next_clock_offset_s(announced_s, request_span_s, leader_s);
     if next_s != announced_s {
         offset_s.send_replace(next_s);
     }
@@ -257,9 +255,8 @@ fn consul(server: &Server) -> ConsulFacts {
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect_set(),
         could_elect: census.consul_quorum == ConsulQuorum::Electable,
-        // During a migration, servers that are down may have been in charge of this datacenter, and
-        // so may have newer data than this cluster. Set this flag to warn the operator about that.
-        // Such servers are either Consul servers that gossip lists as failed, or servers of another
+        // Servers that are down may have been in charge of this datacenter, and so may have newer
+        // data than this cluster. They are either failed Consul servers, or servers of another
         // cluster that were seen in the gossip pool earlier (`were_met`).
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),

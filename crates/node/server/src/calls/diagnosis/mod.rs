@@ -28,20 +28,17 @@ use tribune_state::Permissions;
 use self::state::{Basis, DiagnosisState, Memory, Round, lock};
 use crate::Server;
 
-/// The longest time for which the facts gathered for one diagnosis are reused for further requests.
+/// The longest time for which a round's facts are reused for further requests.
 const ROUND_AGE_MAX: Duration = Duration::from_millis(500);
-/// Limits the CPU time spent on diagnosing the cluster's problems. A diagnosis is reused for this
-/// many times as long as it took to compute, even if the cluster changes in the meantime. For
-/// example, one that took 1 ms is reused for 20 ms.
-///
-/// So the diagnosis of a small cluster reflects a change almost at once, and a large cluster is not
-/// diagnosed constantly.
+/// A round is reused for this many times as long as it took, even if the cluster changes meanwhile.
+/// So a small cluster's diagnosis shows a change almost at once, and a large cluster does not spend
+/// its CPU time on constant rounds.
 const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of responses that are cached for one diagnosis. Callers who may see different
-/// parts of the diagnosis need separate responses.
+/// The maximum number of answers that are cached for one round. Callers who may see different parts
+/// of the diagnosis need separate answers.
 const ANSWERS_MAX: usize = 16;
 
 /// Returns the diagnosis that a caller with these permissions may see, as JSON.
@@ -73,8 +70,7 @@ pub(super) async fn answer(
         .map_err(|_| ClusterError::Stopping)
 }
 
-/// Returns the facts that were last gathered for a diagnosis if they are still fresh, and otherwise
-/// gathers them again.
+/// Returns the last round of facts if it is still fresh, and otherwise makes a new one.
 async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let mut memory = diagnosis_state(server).memory.lock().await;
     if let Some(round) = &memory.round
@@ -86,17 +82,14 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let began = Instant::now();
     let basis = current_basis(server);
     let term_before = server.shared.role().term;
-    // Fetch the facts that only the leader has. If there is no leader, this waits briefly for an
-    // election, unless the previous diagnosis found no leader either.
     let mut leader_facts = gather::leader_facts(server, memory.was_leaderless).await;
     let terms = Terms {
         before: term_before,
         after: server.shared.role().term,
     };
-    // Some problems, such as failing calls between services, are tracked only in the leader's
-    // memory, so a newly elected leader does not know them yet. They would vanish from the
-    // diagnosis after every election. To prevent that, this server remembers in `handover` what it
-    // fetched from the previous leader, and fills the gaps in `leader_facts` from there.
+    // A newly elected leader does not yet know the problems that only a leader tracks, such as
+    // failing calls between services. Fill them in from what the previous leader reported, so that
+    // they do not vanish after an election.
     memory
         .handover
         .complete(&mut leader_facts, terms, wall_ms());
@@ -153,8 +146,8 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
             drop(fresh_round(server).await);
             sleep(ROUND_AGE_MAX).await;
 
-            // Drop the cached diagnosis once it is outdated. It refers to an old version of the
-            // cluster's state, and so keeps deleted rows in memory.
+            // Drop the round once it is outdated. It refers to an old version of the cluster's
+            // state, and so keeps deleted rows in memory.
             let mut memory = diagnosis_state(server).memory.lock().await;
             drop(memory.round.take_if(|round| !is_fresh(round, server)));
             drop(memory);
@@ -174,8 +167,8 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
         value: count_as_f64(count),
     };
     let mut gauges = vec![gauge("unchecked", "unknown", diagnosis.unchecked.len())];
-    // Add a gauge for each kind of problem, except `NoServers`. That kind means that an agent
-    // cannot reach any server. These gauges are computed on a server, so it would always be zero.
+    // `NoServers` means that an agent cannot reach any server, so on a server its gauge would
+    // always be zero.
     for kind in ProblemKind::ALL
         .iter()
         .filter(|kind| **kind != ProblemKind::NoServers)
@@ -191,15 +184,12 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
     gauges
 }
 
-/// Returns true if `round`, a cached diagnosis of the cluster's problems, is recent enough to
-/// answer another request.
+/// Returns true if the round's facts are recent enough to answer another request.
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
     let basis = current_basis(server);
-    // A cached report on the cluster's problems expires at `ROUND_AGE_MAX`. It expires at once if
-    // the cluster's mode has changed, for example to standby. Changes to the catalog or the leader
-    // can be frequent, so those only expire a report that has reached a minimum age, as computed
-    // below.
+    // A change of the cluster's mode expires a round at once. Changes of the catalog or the leader
+    // can be frequent, so they expire only a round that has reached a minimum age.
     if age >= ROUND_AGE_MAX || round.basis.mode != basis.mode {
         return false;
     }
@@ -208,7 +198,7 @@ fn is_fresh(round: &Round, server: &Server) -> bool {
     is_too_soon_to_repeat || is_cluster_unchanged
 }
 
-/// Returns the current leader, catalog index and similar values. A cached diagnosis is outdated
+/// Returns the current leader, catalog index and similar values. A round of facts is outdated
 /// once any of them changes.
 fn current_basis(server: &Server) -> Basis {
     let role = server.shared.role();
