@@ -19,44 +19,27 @@ use tribune_state::mesh_ca::{LeafKind, LedgerChange, RootUse};
 use crate::context::made_at_s;
 use crate::{CaContext, chains, change_ledger};
 
-/// The Raft state stores how much longer each CA root must stay trusted. It stores no deadline,
-/// because a wrong wall clock could end that early. The leader measures the time that passes, and
-/// subtracts it in steps of at most this size. A new leader starts measuring afresh, so an election
-/// loses at most this much measured time.
+/// The largest step by which the leader counts down a CA root's hold. A new leader starts measuring
+/// time afresh, so an election loses at most this much measured time.
 const STEP_MS_MAX: u64 = 3_600_000;
-/// The Raft state stores how much longer each replaced CA root must stay trusted, and the leader
-/// counts that time down with occasional writes. Each write normally subtracts only a fraction of
-/// what remains, which would never reach zero. So once at most this many milliseconds are left, the
-/// next write subtracts them all.
+/// Once a CA root's hold is this short, the leader's next step subtracts all of it. A normal step
+/// subtracts only a fraction of the hold, which would never reach zero.
 const LAST_STEP_MS: u64 = 3000;
 
-// The next three constants depend on each other. For each CA root, the Raft state stores how much
-// longer the root must stay trusted. It stores no deadline, because a wrong wall clock could end
-// that early. The leader counts the time down with occasional writes, each of which subtracts up to
-// a third of the remaining time.
-//
-// Such a write may come just after a server has signed a certificate, and the two thirds that
-// remain must still cover the certificate's lifetime. So before a server signs, it makes sure that
-// the stored time is at least 1.5 lifetimes, and raises it if necessary.
-
-/// The Raft state stores how much longer each CA root must stay trusted. Before a server signs a
-/// certificate, that time must be at least 1.5 times the certificate's lifetime. This constant
-/// expresses 1.5 as a number of halves.
-///
-/// The margin is needed because the leader subtracts elapsed time only occasionally, up to a third
-/// of the stored time at once. Its next write may come just after the signing.
+/// Before a server signs a certificate, the CA root must be held for at least 1.5 certificate
+/// lifetimes, here expressed in halves. The leader may subtract a third of the hold (see
+/// `STEP_DIVISOR`) just after the signing, and the rest must still cover the certificate's
+/// lifetime.
 const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
-/// The Raft state stores how much longer each CA root must stay trusted. As time passes, the leader
-/// lowers that value with occasional writes. Each write subtracts at most `1 / STEP_DIVISOR` of the
-/// value, until only a few seconds are left and it is set to zero.
+/// Each step of the leader's countdown subtracts at most `1 / STEP_DIVISOR` of a CA root's hold,
+/// until only a few seconds are left.
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;
 
-/// After a CA root has been replaced, it stays trusted only for a time that is stored in the Raft
-/// state. Returns the command that extends this time, so that it covers the lifetime of the service
-/// or agent certificate that is about to be signed. The server must apply the command before
-/// signing. Returns `None` if the stored time is already long enough.
+/// Returns the command that extends the time for which the signing CA root stays trusted, so that
+/// it covers the certificate that is about to be signed. The server must apply the command before
+/// signing. Returns `None` if the root's hold is already long enough.
 pub fn before_signing(context: CaContext<'_>, kind: LeafKind) -> Option<Command> {
     if !context.has_ledger() {
         return None;
@@ -82,23 +65,22 @@ pub struct Countdown {
     timers: SortedMap<RootUse, StepTimer>,
 }
 
-/// Measures one step of the countdown after which a CA root need not be trusted any more. `hold_ms`
-/// is the remaining time that is stored in the Raft state, and `since` is when the leader first saw
-/// that value. Once a step's worth of time has passed since then, the leader subtracts the step
-/// from the stored value.
+/// Measures the time until the leader next lowers the hold of one CA root.
 #[derive(Clone, Copy, Debug)]
 struct StepTimer {
+    /// The root's remaining hold, as stored in the Raft state.
     hold_ms: u64,
+    /// When the leader first saw this value of `hold_ms`.
     since: Duration,
 }
 
 impl Countdown {
-    /// For each CA root, the Raft state stores how much longer the root must stay trusted. This
-    /// returns the commands that update those times. `now` comes from the monotonic clock.
+    /// Returns the commands that update how much longer each CA root must stay trusted. `now` comes
+    /// from the monotonic clock.
     ///
-    /// While a root is still used for signing, its time is kept at twice the lifetime of a
+    /// While a root is still used for signing, its hold is kept at twice the lifetime of a
     /// certificate, which safely covers any certificate signed now. Once the root has been
-    /// replaced, its time is counted down to zero.
+    /// replaced, its hold is counted down to zero.
     pub fn step(&mut self, context: CaContext<'_>, now: Duration) -> Vec<Command> {
         if !context.has_ledger() {
             return Vec::new();
@@ -107,8 +89,7 @@ impl Countdown {
         let in_use = current_uses(context);
         let mut changes = Vec::new();
 
-        // A replaced CA root stays trusted until a countdown in the Raft state (`holds_ms`) reaches
-        // zero. Start a countdown for each replaced root that does not have one yet.
+        // Give a hold to each replaced CA root that does not have one yet.
         for root_use in trusted_uses(context) {
             if !in_use.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(context, root_use.kind);
@@ -116,22 +97,14 @@ impl Countdown {
             }
         }
 
-        // `holds_ms` says how much longer each CA root must stay trusted. The leader lowers each
-        // value now and then, by time that it has measured with a timer in `self.timers`.
-        //
-        // Drop the timer of a value that has changed since the timer started. The new value counts
-        // from the moment of the change, so subtracting time from before that would end the trust
-        // too early. A new timer is started below if needed.
+        // Drop the timer of a CA root's hold that has changed since the timer started. The new hold
+        // counts from the moment of the change, so subtracting time from before that would end the
+        // trust in the root too early.
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
-        // Each CA root has a countdown, `hold_ms`, and must stay trusted until it reaches zero.
-        // Lower the countdown as time passes, but not below `floor_ms`. If it is below `floor_ms`
-        // already, raise it at once.
-        //
-        // For a replaced root, `floor_ms` is zero. For a root that is still in use, it is two
-        // certificate lifetimes, so that the root stays trusted well beyond the expiry of any
-        // certificate signed now.
+        // Move each CA root's hold towards its floor: at once if it is too short, and step by step
+        // as time passes if it is longer.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms = if in_use.contains(&root_use) {
@@ -158,14 +131,8 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// `hold_ms` is the remaining time for which a CA root must stay trusted. Returns the lower
-    /// value that the leader should write to Raft to account for the time that has passed. Returns
-    /// `None` if it is too early for that.
-    ///
-    /// The first call with a given `hold_ms` starts a timer for a fraction of that time. Once the
-    /// timer has expired, the result is `hold_ms` minus the timer's duration. The timer lives only
-    /// in memory, so the time that it has measured is lost in an election. To limit that loss, a
-    /// timer runs for at most `STEP_MS_MAX`.
+    /// Returns a CA root's hold minus one step of the countdown, or `None` if the time for that
+    /// step has not passed yet. The first call with a given `hold_ms` starts the step's timer.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,
@@ -260,9 +227,9 @@ fn uses_of(
 /// The root may have signed certificates under an older version of Tribune, or in the cluster that
 /// a backup came from. The result is long enough for all of those to expire.
 fn first_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
-    // Determine the current time. It cannot be earlier than the time at which the active root was
-    // issued, so correct a wall clock that is further behind. The CA backdates `not_before_s` to
-    // allow for clock skew, and `made_at_s` returns the real time of issue.
+    // Correct a wall clock that is behind the time at which the active root was issued. The CA
+    // backdates `not_before_s` to allow for clock skew, and `made_at_s` returns the real time of
+    // issue.
     let active = context.view.connect().active();
     let now_s = active.map_or(context.now_s, |root| {
         context.now_s.max(made_at_s(root.not_before_s))

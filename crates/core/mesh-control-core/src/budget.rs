@@ -13,23 +13,21 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// The spare pool, which lets proxies reconnect when the memory budget is used up, has the size of
+/// the budget divided by this number.
+const SPARE_DIVISOR: usize = 10;
+/// One proxy or connection may take at most `budget / SPARE_SHARE_DIVISOR` bytes from the spare
+/// pool.
+const SPARE_SHARE_DIVISOR: usize = 256;
+const BYTES_PER_MIB: usize = 1024 * 1024;
+
 #[derive(Debug)]
 pub struct Budget {
     bytes_max: usize,
     used_bytes: AtomicUsize,
-    /// The bytes in use from the spare pool, a small reserve on top of `bytes_max` that lets
-    /// proxies reconnect when the budget is used up.
+    /// The bytes in use from the spare pool, a small reserve on top of `bytes_max`.
     spare_bytes: AtomicUsize,
 }
-
-/// When the memory budget for proxies is used up, a small extra reserve (the spare pool) still lets
-/// them reconnect. The size of that reserve is the budget divided by this number.
-const SPARE_DIVISOR: usize = 10;
-/// An agent has a memory budget for its mesh proxies, and a small extra reserve for when the budget
-/// is used up. One proxy or connection may take at most `budget / SPARE_SHARE_DIVISOR` bytes from
-/// the reserve.
-const SPARE_SHARE_DIVISOR: usize = 256;
-const BYTES_PER_MIB: usize = 1024 * 1024;
 
 /// The kind of consumer for which memory is reserved. It sets the consumer's priority when the
 /// agent's memory budget runs low. Proxyless xDS clients are refused first, then unidentified
@@ -61,12 +59,10 @@ pub struct Reservation {
     holder: Holder,
     bytes: usize,
     /// The largest size that this reservation has had while the memory budget still had plenty of
-    /// room. Once the budget is nearly full, the reservation may normally grow to at most twice
-    /// this size. That leaves room for ordinary updates, but keeps one proxy or client from taking
-    /// all the remaining memory.
-    granted_bytes: usize,
-    /// The bytes that did not fit into the memory budget, and were taken from the spare pool, a
-    /// small emergency reserve on top of the budget. They are not included in `bytes`.
+    /// room. It limits the reservation's growth once the budget is nearly full.
+    peak_bytes: usize,
+    /// The bytes that did not fit into the memory budget, and were taken from the spare pool. They
+    /// are not included in `bytes`.
     spare_bytes: usize,
 }
 
@@ -85,9 +81,19 @@ impl Budget {
             budget: self.clone(),
             holder,
             bytes: 0,
-            granted_bytes: 0,
+            peak_bytes: 0,
             spare_bytes: 0,
         }
+    }
+
+    /// Returns the total use in bytes up to which reservations of this `holder` may grow freely.
+    fn headroom_start(&self, holder: Holder) -> usize {
+        let limit_tenths = match holder {
+            Holder::Client => 7,
+            Holder::Connection => 8,
+            Holder::Proxy => 9,
+        };
+        self.bytes_max / 10 * limit_tenths
     }
 
     /// Marks `bytes` as used. Returns false, and changes nothing, if the total would exceed
@@ -99,26 +105,21 @@ impl Budget {
 }
 
 impl Reservation {
-    /// Changes the size of this memory reservation. Shrinking always succeeds.
-    ///
-    /// A reservation grows freely until the shared budget is 70 to 90 percent full, depending on
-    /// its `Holder`. The remaining memory is kept so that proxies and clients that are already
-    /// connected can get updates. So above the threshold, a reservation may grow only to twice the
-    /// largest size that it had below the threshold. Proxies and connections can get a little more
-    /// from an emergency reserve on top of the budget.
+    /// Changes the size of this memory reservation. Shrinking always succeeds. Growth comes from
+    /// the regular budget if possible. Proxies and connections can get a little more from the spare
+    /// pool.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
     pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let Err(error) = self.resize_main_part(bytes) else {
-            // The new size fits into the regular memory budget. So release any memory that this
-            // reservation had taken from the emergency reserve (the spare pool).
+            // The new size fits into the regular memory budget, so release any memory from the
+            // spare pool.
             self.resize_spare_part(0);
             return Ok(());
         };
-        // The regular memory budget has no room for the new size. Keep the bytes that we already
-        // have from that budget, and try to take the missing bytes from the emergency reserve (the
-        // spare pool).
+        // Keep the bytes that the reservation already has from the regular memory budget, and try
+        // to take the missing bytes from the spare pool.
         let lacking_bytes = bytes - self.bytes;
         let may_use_spare = !matches!(self.holder, Holder::Client)
             && lacking_bytes <= self.budget.bytes_max / SPARE_SHARE_DIVISOR;
@@ -129,9 +130,8 @@ impl Reservation {
         }
     }
 
-    /// Sets how many bytes this `Reservation` takes from the spare pool, which is extra memory for
-    /// when the regular budget is used up. Returns false if the pool has no room. Shrinking always
-    /// succeeds.
+    /// Sets how many bytes this reservation takes from the spare pool. Returns false if the pool
+    /// has no room. Shrinking always succeeds.
     fn resize_spare_part(&mut self, bytes: usize) -> bool {
         let Budget {
             bytes_max,
@@ -152,28 +152,22 @@ impl Reservation {
         has_room
     }
 
-    /// Sets how many bytes this reservation takes from the regular memory budget. If the budget has
-    /// no room, this fails, whereas `resize` would go on to try a small emergency reserve.
+    /// Sets how many bytes this reservation takes from the regular memory budget, including its
+    /// headroom. Fails if the budget has no room.
     fn resize_main_part(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let budget = &self.budget;
         let growth_bytes = bytes.saturating_sub(self.bytes);
-        let limit_tenths = match self.holder {
-            Holder::Client => 7,
-            Holder::Connection => 8,
-            Holder::Proxy => 9,
-        };
-        let headroom_start = budget.bytes_max / 10 * limit_tenths;
+        let headroom_start = budget.headroom_start(self.holder);
         if growth_bytes == 0 {
             budget.used_bytes.fetch_sub(self.bytes - bytes, Relaxed);
         } else if budget.take(growth_bytes, headroom_start) {
-            self.granted_bytes = self.granted_bytes.max(bytes);
+            self.peak_bytes = self.peak_bytes.max(bytes);
         } else {
-            // The memory budget is nearly used up. What is left is kept so that proxies and clients
-            // that are already connected can get updates. `granted_bytes` is the largest size that
-            // this reservation had before memory became scarce. Allow up to twice that size, which
-            // leaves room for an update, but keeps one reservation from growing without bound. A
-            // new reservation gets none of this memory, because its `granted_bytes` is zero.
-            let may_use_headroom = bytes / 2 <= self.granted_bytes;
+            // The memory budget is nearly used up, so allow only twice the size that this
+            // reservation had before memory became scarce. That leaves room for an update, but
+            // keeps one reservation from taking all that is left. A new reservation gets nothing,
+            // because its `peak_bytes` is zero.
+            let may_use_headroom = bytes / 2 <= self.peak_bytes;
             let has_room = may_use_headroom && budget.take(growth_bytes, budget.bytes_max);
             if !has_room {
                 return Err(OverBudget {
@@ -202,12 +196,10 @@ impl Reservation {
         let old_bytes = self.bytes;
         // Add the new size to the shared counter before subtracting the old size. Otherwise,
         // another thread could briefly see this reservation's memory as free, and take it.
-        //
-        // Leave `granted_bytes` unchanged. It records the largest size that the reservation got
-        // while memory was plentiful, and limits its growth when memory is scarce. `overdraw`
-        // ignores the budget, so a size that it sets must not raise that limit.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
+        // Leave `peak_bytes` unchanged. A size that ignores the budget must not raise the limit on
+        // this reservation's later growth.
         self.bytes = bytes;
         let used_after = used_before + bytes - old_bytes;
         used_after <= bytes_max.saturating_add(bytes_max / 4)

@@ -39,8 +39,8 @@ pub(crate) struct Planner<'a> {
     pub reader: Reader,
 }
 
-/// A proxy's computed configuration. `forbidden` lists the services that the proxy needs, but for
-/// which the ACL token used in the computation lacks permission.
+/// A proxy's computed plan. `forbidden` lists the services that the proxy needs, but for which the
+/// ACL token used in the computation lacks permission.
 pub(crate) struct Planned {
     pub plan: Plan,
     pub forbidden: Vec<String>,
@@ -57,7 +57,7 @@ struct Scope {
 }
 
 impl Planner<'_> {
-    /// Computes the complete configuration of a proxy whose token has these permissions.
+    /// Computes the complete plan of a proxy whose token has these permissions.
     pub fn of_proxy(&mut self, proxy: &Registration, permissions: &Permissions) -> Option<Planned> {
         // A terminating gateway gets the certificates of the services behind it, which lets it act
         // as those services. Its token therefore needs `service:write` on each of them.
@@ -71,7 +71,7 @@ impl Planner<'_> {
         self.compute(proxy, &may_use)
     }
 
-    /// Computes only the inbound part of a proxy's configuration, which carries its intentions.
+    /// Computes only the inbound part of a proxy's plan, which carries its intentions.
     /// This does not read the configuration entries of the proxy's upstreams.
     pub fn without_upstreams(
         &mut self,
@@ -85,7 +85,7 @@ impl Planner<'_> {
         Some(planned)
     }
 
-    /// Computes a partial configuration for a proxy whose token has been revoked or has lost
+    /// Computes a partial plan for a proxy whose token has been revoked or has lost
     /// `service:write`. The proxy may still be accepting calls, so it must learn if an operator
     /// denies a caller. It therefore keeps getting its intentions, but no other updates.
     ///
@@ -98,10 +98,8 @@ impl Planner<'_> {
         services: &[String],
         permissions: &Permissions,
     ) -> Option<Planned> {
-        // This function computes an update that changes only a proxy's intentions. An ingress
-        // gateway has none, so the result for it is empty. Like every result of this function, it
-        // must be marked as partial. Otherwise the gateway would replace its whole configuration
-        // with the empty one.
+        // An ingress gateway has no intentions, so its plan is empty. The plan must still be marked
+        // as partial, or the gateway would replace its whole configuration with the empty one.
         if proxy.kind == ProxyKind::IngressGateway {
             let plan = Plan {
                 is_partial: true,
@@ -125,7 +123,7 @@ impl Planner<'_> {
         Some(Planned { plan, forbidden })
     }
 
-    /// Reads the data that a proxy needs, and computes the proxy's configuration from it. The
+    /// Reads the data that a proxy needs, and computes the proxy's plan from it. The
     /// services that `may_use` rejects are left out, and are reported as forbidden.
     fn compute(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
         // `read` starts a subscription, and returns `None` until its data arrives. Do not apply `?`
@@ -140,10 +138,9 @@ impl Planner<'_> {
             services.into_iter().partition(|name| may_use(name));
         // The services for which this proxy accepts calls, and whose intentions it therefore needs.
         let destinations = match proxy.kind {
-            // A sidecar needs the intentions of its own service to authorize incoming calls, so
-            // always ask for them. This does not bypass ACLs, because the query still runs with an
-            // ACL token. If that token lacks permission, the service is listed in `forbidden`,
-            // which reports the problem.
+            // Always ask for the intentions of a sidecar's own service, which it needs to authorize
+            // incoming calls. This does not bypass ACLs, because the query still runs with an ACL
+            // token.
             ProxyKind::Sidecar => vec![proxy.service.clone()],
             ProxyKind::IngressGateway => Vec::new(),
             ProxyKind::TerminatingGateway => allowed.clone(),
@@ -229,9 +226,8 @@ impl Planner<'_> {
             .iter()
             .flat_map(|row| &row.links)
             .filter(|link| *link != WILDCARD);
-        // List the services whose configuration entries must be read. Include the gateway's own
-        // name, because a `service-defaults` entry with that name may restrict calls to the
-        // gateway, for example with a rate limit.
+        // Include the gateway's own name, because a `service-defaults` entry with that name may
+        // restrict calls to the gateway, for example with a rate limit.
         let services = linked.chain([&name]).chain(&wildcard).cloned().collect();
         Some(Scope {
             services,

@@ -53,19 +53,16 @@ pub struct Roster {
     last_connection: u64,
     /// Converts times on the monotonic clock to dates.
     calendar: Calendar,
-    /// A lookup table for the proxy connections in `members`. It must be updated whenever one of
-    /// those connections changes.
-    ///
-    /// When a proxy acknowledges a configuration, it sends only the configuration's version number,
-    /// and this table finds the connection for that number. The table also finds the connections
-    /// whose acknowledgment is overdue.
+    /// Finds the proxy connections in `members` by the version that a proxy acknowledges, or by the
+    /// deadline for that acknowledgment. It must be updated whenever one of those connections
+    /// changes.
     pub(crate) index: ConnectionIndex,
 }
 
 /// One proxy that the agent knows.
 #[derive(Debug)]
 struct Member {
-    /// What the agent saves on disk about this proxy: its registration and the hashes of the ACL
+    /// What the agent saves on disk about this proxy: its registration and the digests of the ACL
     /// tokens that it has used. With these, the agent can recognize the proxy after a restart, even
     /// if the proxy has been deregistered or its token revoked.
     record: ProxyRecord,
@@ -78,10 +75,9 @@ struct Member {
     /// True if the proxy may have lacked the latest configuration when it disconnected. The agent
     /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
     was_outdated: bool,
-    /// A running proxy may reconnect with a revoked ACL token, as long as the agent remembers that
-    /// the proxy has used that token. For each token hash, this is when the proxy's last connection
-    /// with that token ended. The agent normally remembers the token for at least `ABSENCE_S_MAX`
-    /// after that time.
+    /// For each ACL token's digest, when the proxy's last connection with that token ended. The
+    /// proxy may normally reconnect with the token for at least `ABSENCE_S_MAX` after that, even if
+    /// the token is revoked.
     token_disconnected_at_s: SortedMap<[u8; 32], u64>,
 }
 
@@ -212,11 +208,9 @@ impl Roster {
             member.forget_expired_tokens(now_s, self.calendar);
         }
 
-        // A proxy that is already serving traffic may reconnect even if it has been deregistered or
-        // its token has been revoked. Otherwise it would go on accepting calls without learning of
-        // changed intentions. So look up the registration and the tokens that we saved from its
-        // earlier connections. Do not use them for a proxy process that has just started, which
-        // must be registered and have a valid token.
+        // A running proxy may reconnect even if it has been deregistered or its token has been
+        // revoked. Otherwise it would go on accepting calls without learning of changed intentions.
+        // So use its saved registration and tokens, unless its process has just started.
         let remembered = if is_running {
             self.members.get(&id).map(|member| &member.record)
         } else {
@@ -226,10 +220,8 @@ impl Roster {
         let registration = registration
             .or_else(|| remembered.map(|record| record.registration.clone()))
             .ok_or_else(|| Refusal::Unknown(id.clone()))?;
-        // A running proxy whose ACL token has lost `service:write` still holds its certificate, and
-        // may still accept calls. We let it reconnect, so that its intentions stay up to date. To
-        // keep strangers out, we require that it once obtained a certificate for the same service
-        // with the same token. The proxy's saved record lists those tokens.
+        // To keep strangers out, accept an ACL token that has lost `service:write` only if the
+        // proxy once obtained a certificate for the same service with that token.
         let earlier_use = remembered
             .filter(|record| record.registration.service == registration.service)
             .and_then(|record| record.find(&token));
@@ -254,10 +246,7 @@ impl Roster {
         self.refused_at_s.remove(&id);
 
         let status = UpdaterStatus {
-            // Each configuration that is sent on this connection has a version, by which the proxy
-            // acknowledges it. The versions count up from a random number, so that nobody else can
-            // guess one and forge an acknowledgment. Divide `random` by 2, so that the version has
-            // room to grow without overflowing.
+            // Halve `random`, so that the version has room to grow without overflowing.
             version: random / 2,
             is_deregistered,
             is_revoked,
@@ -266,19 +255,6 @@ impl Roster {
             certificate_end_s,
             services,
         };
-        self.last_connection += 1;
-        let connection_id = ConnectionId(self.last_connection);
-        let member = self.members.entry(id.clone()).or_insert_with(|| {
-            let record = ProxyRecord {
-                registration: registration.clone(),
-                // The proxy may later reconnect with any token in this list, even a revoked one, to
-                // get intentions for the connections that it is still serving. It can serve none
-                // without a certificate. So `update` adds its token only once the proxy has
-                // obtained a certificate with it.
-                tokens: Vec::new(),
-            };
-            Member::new(record, now_s, now_s)
-        });
         let connection = Connection {
             token,
             confirms_plans,
@@ -288,8 +264,7 @@ impl Roster {
             alive_at_s: None,
             confirmed_version: None,
         };
-        self.index.insert(connection.index_keys(connection_id), &id);
-        member.connections.insert(connection_id, connection);
+        let connection_id = self.add_connection(&id, &registration, connection, now_s);
         Ok(Admission {
             connection: connection_id,
             registration,
@@ -297,13 +272,36 @@ impl Roster {
         })
     }
 
+    /// Stores an admitted connection of the proxy `id`, and adds the proxy if it is new.
+    fn add_connection(
+        &mut self,
+        id: &str,
+        registration: &Registration,
+        connection: Connection,
+        now_s: u64,
+    ) -> ConnectionId {
+        self.last_connection += 1;
+        let connection_id = ConnectionId(self.last_connection);
+        let member = self.members.entry(id.to_owned()).or_insert_with(|| {
+            let record = ProxyRecord {
+                registration: registration.clone(),
+                // `update` adds the proxy's token only once the proxy has obtained a certificate
+                // with it, because a listed token lets the proxy reconnect after a revocation.
+                tokens: Vec::new(),
+            };
+            Member::new(record, now_s, now_s)
+        });
+        self.index.insert(connection.index_keys(connection_id), id);
+        member.connections.insert(connection_id, connection);
+        connection_id
+    }
+
     /// Remembers that a client which claimed to be the proxy `id` was refused because of its ACL
     /// token.
     fn note_refusal(&mut self, id: String, now_s: u64) {
-        // We have refused a connection in this proxy's name because of its ACL token. If the proxy
-        // is disconnected, that may be the reason, so remember it as a hint for the operator. If
-        // the proxy is connected, the attempt probably came from somebody else, and must not make
-        // the proxy look faulty.
+        // If the proxy is disconnected, the refused token may be the reason, so keep it as a hint
+        // for the operator. If the proxy is connected, the attempt probably came from somebody
+        // else, and must not make the proxy look faulty.
         let is_disconnected = self
             .members
             .get(&id)
@@ -336,9 +334,9 @@ impl Roster {
         if connection.status == *status && record.registration == *proxy {
             return RosterChange::Nothing;
         }
-        // The connection's keys in `self.index` contain the version of the proxy's configuration,
-        // and the deadline by which the proxy must acknowledge it. The code below may change both.
-        // So remove the old keys first, and insert the new keys afterwards.
+        // The connection's keys in `self.index` contain its version and its deadline for an
+        // acknowledgment. Both may change here, so remove the old keys first and insert the new
+        // keys afterwards.
         self.index.remove(connection.index_keys(connection_id));
         if connection.confirms_plans && status.version != connection.status.version {
             connection.unconfirmed_since_s.get_or_insert(now_s);
@@ -346,11 +344,8 @@ impl Roster {
         let old_status = std::mem::replace(&mut connection.status, status.clone());
         self.index
             .insert(connection.index_keys(connection_id), &proxy.id);
-        let mut has_new_record = false;
-        if !status.is_revoked {
-            // `renew` stores the registration and the token, and returns true if either is new.
-            has_new_record = record.renew(proxy, connection.token, status);
-        }
+        // `renew` stores the registration and the token, and returns true if either is new.
+        let has_new_record = !status.is_revoked && record.renew(proxy, connection.token, status);
         let is_same_apart_from_version = *status
             == UpdaterStatus {
                 version: status.version,
@@ -436,11 +431,11 @@ impl Roster {
         }
     }
 
-    /// Forgets the disconnected proxies that are not expected to come back. Once the short grace
-    /// period for reconnecting is over, a proxy is forgotten if the agent remembers no token with
-    /// which it obtained a certificate. It is also forgotten if it is deregistered and has been
-    /// away for a long time. Also drops old records of connection attempts that were refused
-    /// because of their token.
+    /// Forgets old refusals, and the disconnected proxies that are not expected to come back. After
+    /// the short grace period for reconnecting, a proxy is forgotten in two cases:
+    ///
+    /// - The agent remembers no token with which the proxy obtained a certificate.
+    /// - The proxy is deregistered, and has been away for `ABSENCE_S_MAX`.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
         self.refused_at_s
             .retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
@@ -453,9 +448,12 @@ impl Roster {
             let may_return = is_registered(id) || now_s < member.disconnected_at_s + ABSENCE_S_MAX;
             may_still_serve && may_return
         });
+        self.forget_excess_members();
+    }
 
-        // If more than `MEMBERS_MAX` proxies remain, forget those that have been disconnected
-        // longest.
+    /// If there are more than `MEMBERS_MAX` proxies, forgets those that have been disconnected
+    /// longest.
+    fn forget_excess_members(&mut self) {
         let mut absent: Vec<_> = self
             .members
             .iter()
@@ -518,14 +516,12 @@ impl Roster {
         faults
     }
 
-    /// Returns false if the ports that proxies occupy (`held_ports`) or the problems that proxies
-    /// have (`faults`) may change soon, merely because time passes. The caller should then poll
-    /// those two methods frequently. That is the case while the agent is waiting for a proxy to
-    /// reconnect. It is also the case shortly after the agent has refused a proxy's token, because
-    /// `faults` mentions the refusal only for a limited time.
+    /// Returns false while the agent waits for a proxy to reconnect, or has recently refused a
+    /// proxy's token. The results of `held_ports` and `faults` may then change merely because time
+    /// passes, so the caller should poll them frequently.
     ///
-    /// This does not cover the deadlines for a proxy's acknowledgments and heartbeats. The caller
-    /// gets those from [`Roster::next_overdue_s`] and [`Roster::next_silence_s`].
+    /// The deadlines for acknowledgments and heartbeats are not covered. The caller gets those from
+    /// [`Roster::next_overdue_s`] and [`Roster::next_silence_s`].
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
             && self
@@ -551,12 +547,9 @@ impl Member {
         }
     }
 
-    /// Removes old ACL tokens from the record of the tokens that this proxy has used.
-    ///
-    /// A proxy whose token was revoked may still be serving open connections, and needs current
-    /// intentions for them. So the agent lets it reconnect with a revoked token that is in this
-    /// record. A token is removed once the certificates obtained with it have expired, and the
-    /// proxy has not been connected with it for [`ABSENCE_S_MAX`].
+    /// Forgets the ACL tokens with which this proxy may no longer reconnect after a revocation. A
+    /// token is forgotten once the certificates obtained with it have expired, and the proxy has
+    /// not been connected with it for [`ABSENCE_S_MAX`].
     fn forget_expired_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected = self
@@ -586,9 +579,8 @@ impl Member {
     }
 
     fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
-        // A proxy that is disconnected from its agent gets no updates, so its configuration may be
-        // outdated. Give it `RETURN_S_MAX` seconds to reconnect before reporting that. Report it at
-        // once if the proxy already lacked the latest configuration when it disconnected.
+        // Give a disconnected proxy `RETURN_S_MAX` seconds to reconnect before reporting it as
+        // outdated, unless it already lacked the latest configuration when it disconnected.
         let is_overdue = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
         if self.connections.is_empty() && is_overdue {
             let since = calendar.timestamp(self.disconnected_at_s);

@@ -19,10 +19,9 @@ use tribune_sorted::SortedMap;
 /// Destinations are tried in the order of these variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailoverRank {
-    /// The default: the proxy tries this destination at the place in the failover order that the
-    /// user has configured. The other ranks move a destination further back. A destination without
-    /// healthy instances need not be moved, because the proxy skips it by itself, so it has this
-    /// rank too.
+    /// The proxy tries this destination at its configured place in the failover order. A
+    /// destination without healthy instances has this rank too, because the proxy skips it by
+    /// itself.
     #[default]
     Normal,
     /// The destination should get calls only as a last resort. Each of its healthy instances was
@@ -46,33 +45,34 @@ impl FailoverRank {
         behind_gateways: Option<&[CheckServiceNode]>,
         only_passing: bool,
     ) -> FailoverRank {
-        // A terminating gateway only passes calls on to the service instances behind it, so it gets
-        // the rank of the most preferred of those instances (the lowest `FailoverRank`). If no
-        // instance is usable, the gateway gets the rank `Failing`. The calling proxy sees only the
-        // gateway's own health, and would otherwise keep sending calls to it.
         let gateway_rank = behind_gateways.map_or(FailoverRank::Normal, |instances| {
-            let ranks = usable(instances, only_passing)
-                .into_iter()
-                .map(FailoverRank::of_instance);
-            ranks.min().unwrap_or(FailoverRank::Failing)
+            FailoverRank::of_gateway(instances, only_passing)
         });
         let ranks = usable(endpoints, only_passing).into_iter().map(|endpoint| {
-            let own_rank = FailoverRank::of_instance(endpoint);
+            let own_rank = FailoverRank::of_row(endpoint);
             if is_gateway(endpoint) {
                 own_rank.max(gateway_rank)
             } else {
                 own_rank
             }
         });
-        // `ranks` has one rank for each usable endpoint, which is worse if the endpoint is drained
-        // or is a gateway to a failing service. The destination gets the best (lowest) of them.
-        //
-        // Without any usable endpoint, return the default rank, which leaves the destination at its
-        // configured place in the failover order. The proxy skips such a destination by itself.
+        // The destination gets the best (lowest) rank among its usable endpoints. Without any, it
+        // keeps the default rank, because the proxy skips such a destination by itself.
         ranks.min().unwrap_or_default()
     }
 
-    fn of_instance(row: &CheckServiceNode) -> FailoverRank {
+    /// Returns the best (lowest) rank among the usable `instances` behind a terminating gateway, or
+    /// `Failing` if there are none. The calling proxy sees only the gateway's own health, and would
+    /// otherwise keep sending calls to it.
+    fn of_gateway(instances: &[CheckServiceNode], only_passing: bool) -> FailoverRank {
+        let ranks = usable(instances, only_passing)
+            .into_iter()
+            .map(FailoverRank::of_row);
+        ranks.min().unwrap_or(FailoverRank::Failing)
+    }
+
+    /// Returns the rank of one endpoint or instance, judged by its own checks.
+    fn of_row(row: &CheckServiceNode) -> FailoverRank {
         if is_last_resort(row) {
             FailoverRank::Drained
         } else {

@@ -21,9 +21,8 @@ use crate::{Effect, FailoverRank};
 /// The fixed memory cost of a subscription's task and its blocking query. The query's result is
 /// counted separately.
 const SUBSCRIPTION_BYTES: usize = 6 << 10;
-/// To estimate how much of the memory budget a subscription uses, the size of a query result such
-/// as a certificate or a list of instances is multiplied by this number. That allows for the copies
-/// that are queued for sending to the proxy.
+/// The memory budget counts a query result, such as a certificate or a list of instances, this many
+/// times. That allows for the copies that are queued for sending to the proxy.
 const READING_COPIES: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,8 +76,7 @@ pub enum Reading {
         instances: Instances,
         /// True if instances exist, but the token may not read any of them.
         is_hidden: bool,
-        /// The instances that this query has returned form one of the proxy's failover targets.
-        /// This says how far back that target belongs in the failover order, given their health.
+        /// How far back these instances belong in the proxy's failover order, given their health.
         rank: FailoverRank,
         /// False if the instances' datacenter has no leader. Its catalog then cannot record that an
         /// instance has failed, so the list may be outdated. If that lasts in a datacenter other
@@ -184,10 +182,9 @@ impl Subscriptions {
     pub fn plan_error(&self) -> Option<&ReadError> {
         for (Subscription { reader, topic }, slot) in self.slots.iter() {
             let Some(error) = &slot.error else { continue };
-            // The error that this function returns is shown to the operator as the reason why the
-            // proxy's configuration is outdated. Skip the denial that results from revoking the
-            // proxy's ACL token. The revocation is reported separately, and the agent keeps the
-            // proxy's intentions up to date with its own token.
+            // Skip the denial that results from revoking the proxy's ACL token. The revocation is
+            // reported separately, and the agent keeps the proxy's intentions up to date with its
+            // own token.
             let is_revocation =
                 error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {

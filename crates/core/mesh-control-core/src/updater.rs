@@ -1,12 +1,13 @@
 //! Keeps one mesh proxy up to date: its plan (listeners, routes, targets and intentions), its
-//! certificates, and the instances that it calls. Each of these has its own subscription, so an
-//! unresponsive datacenter does not delay intentions. Whenever an input may affect the plan, the
-//! plan is computed again. That asks for each subscription that is still needed (`want`), and all
-//! others are then stopped (`sweep`).
+//! certificates, and the instances that it calls. Each has its own subscription, so an unresponsive
+//! datacenter does not delay intentions. The caller passes each input to `step`, and then calls
+//! `fit` to reserve memory. If an input may affect the plan, `step` computes it again, asks for
+//! each subscription that is still needed (`want`), and stops the others (`sweep`).
 //!
-//! Invariant: a proxy that has had a certificate gets each new intention for as long as it stays
-//! connected. If its token has lost its permission, it gets nothing else. If its agent is short of
-//! memory, it gets only intentions and certificates.
+//! Invariant: a proxy that has had a certificate may have open connections, so it gets each new
+//! intention for as long as it stays connected. In two cases, the rest of its plan is not updated:
+//! - Its token is *revoked*. The agent then reads the intentions with its own token.
+//! - There is a *shortage* of memory. The proxy then gets only intentions and certificates.
 
 use tribune_mesh_model::plan::{Plan, Source, SourceKind};
 use tribune_mesh_model::stream::Update;
@@ -24,14 +25,14 @@ use crate::subscriptions::{
 
 /// The fixed memory cost of keeping one proxy up to date, which covers a task and its queues.
 const FIXED_BYTES: usize = 8 << 10;
-/// The agent's memory estimate for one proxy counts the size of the proxy's configuration this many
-/// times. `ProxyUpdater` itself keeps two copies of the configuration. The rest is an allowance for
-/// other copies, such as those that wait to be sent to a slow proxy.
+/// The memory estimate for one proxy counts its plan this many times. `ProxyUpdater` itself keeps
+/// two copies. The rest allows for other copies, such as those that wait to be sent to a slow
+/// proxy.
 const CONFIG_COPIES: usize = 8;
-/// The least memory that a `ProxyUpdater` needs once it has computed its proxy's configuration.
+/// The least memory that a `ProxyUpdater` needs once it has computed its proxy's plan.
 /// This much is reserved before a `ProxyUpdater` starts.
 pub const UPDATER_BYTES_MIN: usize = 40 << 10;
-/// If a proxy's complete configuration did not fit into the memory budget, the agent tries to
+/// If a proxy's complete plan did not fit into the memory budget, the agent tries to
 /// compute it again after this time.
 const SHORTAGE_RETRY_S: u64 = 30;
 
@@ -41,44 +42,38 @@ pub struct ProxyUpdater {
     /// The estimated size in bytes of `subject`, which is the proxy's registration, or the name of
     /// the service that a client without a sidecar calls.
     subject_bytes: usize,
-    /// The estimated memory of the configuration that was last sent to the proxy, in bytes.
+    /// The estimated memory of the plan that was last sent to the proxy, in bytes.
     plan_bytes: usize,
     facts: AgentFacts,
     subscriptions: Subscriptions,
     failover: FailoverOrder,
-    /// The newest configuration that was computed for the proxy. `send_plan` adjusts a clone of it
+    /// The newest plan that was computed for the proxy. `send_plan` adjusts a clone of it
     /// to the current situation before sending, so it may differ from what the proxy has received.
     plan: Option<Plan>,
-    /// The last configuration that was sent to the proxy. Its version number is left out, so that
+    /// The last plan that was sent to the proxy. Its version number is left out, so that
     /// it can be compared with a newly computed one.
     sent_plan: Option<Plan>,
     /// True while the proxy's ACL token must be treated as revoked, even though it may still be
-    /// valid. For example, the proxy connected with the agent's default token, and an operator has
-    /// since replaced that token with one that lacks permission for the proxy's service.
+    /// valid. `Input::TokenWithdrawn` sets this.
     is_token_withdrawn: bool,
     has_announced_revocation: bool,
     has_announced_deregistration: bool,
     status: UpdaterStatus,
-    /// `Some` if the proxy's complete configuration did not fit into the agent's memory budget. The
-    /// proxy then gets only intentions and certificates. This is reset to `None` once a complete
-    /// configuration has been computed again.
-    ///
-    /// A proxy whose ACL token was revoked also gets an incomplete configuration, but that is
-    /// recorded in `status.is_revoked` and not here.
+    /// `Some` from when the proxy's complete plan did not fit into the agent's memory budget, until
+    /// a complete plan has been computed again.
     shortage: Option<Shortage>,
 }
 
-/// Records that a proxy's complete configuration, including the cluster data from which it is
-/// computed, did not fit into the memory budget. Until a later attempt succeeds, the proxy gets
-/// only intentions and certificates.
+/// Records that a proxy's complete plan, including the cluster data from which it is computed, did
+/// not fit into the memory budget.
 struct Shortage {
     error: OverBudget,
-    /// The proxy's full configuration did not fit into the agent's memory budget. This is the time
-    /// at which the agent next tries to compute it, or `None` while that attempt is in progress.
+    /// When the agent next tries to compute the proxy's complete plan, or `None` while that attempt
+    /// is in progress.
     retry_at_s: Option<u64>,
 }
 
-/// The proxy or client to which a `ProxyUpdater` sends configuration.
+/// The proxy or client to which a `ProxyUpdater` sends plan.
 #[derive(Clone, Debug)]
 pub enum Subject {
     Proxy(Box<Registration>),
@@ -88,7 +83,7 @@ pub enum Subject {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UpdaterStatus {
-    /// The version of the last configuration that was sent to the proxy. Each new configuration
+    /// The version of the last plan that was sent to the proxy. Each new plan
     /// increments it.
     pub version: u64,
     pub is_deregistered: bool,
@@ -96,7 +91,7 @@ pub struct UpdaterStatus {
     /// was deleted or lacks `service:write` on the proxy's service. The proxy then gets no new
     /// routes, instances or certificates.
     pub is_revoked: bool,
-    /// Why the agent cannot compute an up-to-date configuration for the proxy.
+    /// Why the agent cannot compute an up-to-date plan for the proxy.
     pub problem: Option<String>,
     /// The latest expiry time among the certificates that the proxy has received, or 0 if it has
     /// received none. The proxy can accept connections until then, so the agent must keep sending
@@ -132,14 +127,11 @@ pub enum Effect {
     Send(Update),
     /// Stop sending updates to the proxy, because its ACL token was revoked and it has never had a
     /// certificate. Without a certificate, it cannot be serving any mesh connections.
-    ///
-    /// A proxy that has had a certificate may still have open connections. So the agent keeps
-    /// sending it intentions after a revocation, to let it close the connections that are denied.
     End,
 }
 
 /// Whether a proxy's token has the `service:write` permission that the proxy needs to get its
-/// configuration.
+/// plan.
 enum Authorization {
     Unknown,
     Permitted(Permissions),
@@ -205,37 +197,31 @@ impl ProxyUpdater {
         self.status.is_revoked || !self.status.forbidden.is_empty()
     }
 
-    /// Returns true if the agent can stop sending updates to the proxy. That is the case if the
-    /// proxy's ACL token is revoked and the proxy never got a certificate, so that it cannot have
-    /// any connections.
-    ///
-    /// A proxy that has had a certificate may still have open connections, which must obey new
-    /// intentions. The agent reads those intentions with its own token.
+    /// Returns true if the agent can stop sending updates to the proxy: its ACL token is revoked,
+    /// and it never got a certificate, so it cannot have any connections.
     fn has_ended(&self) -> bool {
         let has_had_certificate = self.status.certificate_end_s > 0;
         self.status.is_revoked && !has_had_certificate
     }
 
-    /// If the proxy's configuration was cut down for lack of memory, returns when to try the
-    /// complete configuration again.
+    /// If the proxy's plan was cut down for lack of memory, returns when to try the
+    /// complete plan again.
     fn retry_at_s(&self) -> Option<u64> {
         self.shortage.as_ref()?.retry_at_s
     }
 
     /// Returns true while the proxy gets only intentions and certificates, because its complete
-    /// configuration did not fit into the memory budget.
+    /// plan did not fit into the memory budget.
     fn is_cut_down(&self) -> bool {
         self.retry_at_s().is_some()
     }
 
     /// Reserves the memory that the agent needs to keep this proxy up to date. Call this after each
-    /// `step`, and pass the `effects` that `step` returned, which include the updates to send.
-    /// `is_running` is true if the proxy has received a configuration before, even on an earlier
-    /// connection.
+    /// `step`, with the `effects` that `step` returned. `is_running` is true if the proxy has
+    /// received a plan before, even on an earlier connection.
     ///
-    /// If memory is short, a proxy that is running and has inbound listeners must still get new
-    /// intentions, or it could let in a caller that has been denied. So its updates in `effects`
-    /// are replaced with smaller ones, which carry only intentions and certificates.
+    /// If memory is short, the updates in `effects` are replaced with smaller ones, which carry
+    /// only intentions and certificates. Without those, the proxy could let in a denied caller.
     ///
     /// # Errors
     /// Fails if memory is short and the proxy enforces no intentions, because it is not running
@@ -262,9 +248,8 @@ impl ProxyUpdater {
             self.cut_down_to_intentions(effects, error, now_s);
         }
 
-        // The agent's memory budget is used up, but the proxy must still receive new intentions.
-        // `overdraw` lets us exceed the budget by a quarter. If even that is not enough, tell the
-        // proxy to deny all callers, which is safer than leaving it with outdated intentions.
+        // The proxy must receive new intentions even if that exceeds the agent's memory budget, and
+        // `overdraw` allows a quarter more.
         let has_room = memory.overdraw(self.bytes());
         if !has_room {
             self.deny_all_callers(effects, memory);
@@ -272,9 +257,8 @@ impl ProxyUpdater {
         Ok(())
     }
 
-    /// Handles a proxy whose full configuration does not fit into the agent's memory budget.
-    /// Replaces that configuration in `effects` with a smaller one that has only the inbound
-    /// listeners, so that the proxy still learns of new intentions.
+    /// Starts a memory shortage. Replaces the proxy's plan in `effects` with a smaller one that has
+    /// only the inbound listeners, so that the proxy still learns of new intentions.
     fn cut_down_to_intentions(&mut self, effects: &mut Vec<Effect>, error: OverBudget, now_s: u64) {
         effects.retain(|effect| {
             !matches!(effect, Effect::Send(Update::Plan(_) | Update::Instances(_)))
@@ -286,8 +270,8 @@ impl ProxyUpdater {
         self.plan = None;
         self.sent_plan = None;
         self.plan_bytes = 0;
-        // The proxy's full configuration did not fit into the agent's memory budget, so compute a
-        // smaller one. `step` leaves out the upstreams while `self.shortage` is set.
+        // Compute the proxy's plan again. `step` leaves out the upstreams while `self.shortage` is
+        // set.
         effects.append(&mut self.step(Input::Wake, now_s));
     }
 
@@ -299,11 +283,8 @@ impl ProxyUpdater {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
                 self.plan = Some(Plan::clone(plan));
-                // For lack of memory, the proxy gets a rule that denies all callers, instead of its
-                // real intentions. But the real intentions were already recorded in `sent_plan`
-                // when the update was queued. Clear that record. Otherwise, once memory is
-                // available again, the agent would believe that the proxy has the real intentions,
-                // and would not send them.
+                // `sent_plan` holds the real intentions, which the proxy will not receive now.
+                // Clear it, so that the agent sends them once memory is available again.
                 self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
@@ -337,10 +318,7 @@ impl ProxyUpdater {
                 has_changed
             }
             Input::Wake => {
-                let is_retry_due = self.retry_at_s().is_some_and(|at_s| at_s <= now_s);
-                if is_retry_due && let Some(shortage) = &mut self.shortage {
-                    shortage.retry_at_s = None;
-                }
+                self.start_retry_if_due(now_s);
                 self.failover.advance_clock(now_s);
                 true
             }
@@ -356,6 +334,15 @@ impl ProxyUpdater {
         }
         effects.extend(updates.into_iter().map(Effect::Send));
         effects
+    }
+
+    /// During a memory shortage, lets the next computation try the proxy's complete plan again,
+    /// once the time for that has come.
+    fn start_retry_if_due(&mut self, now_s: u64) {
+        let is_retry_due = self.retry_at_s().is_some_and(|at_s| at_s <= now_s);
+        if is_retry_due && let Some(shortage) = &mut self.shortage {
+            shortage.retry_at_s = None;
+        }
     }
 
     /// Updates the failover order with the result of a query for service instances. Returns true if
@@ -390,7 +377,7 @@ impl ProxyUpdater {
     }
 
     /// Stores a new query result for the subscription `id`. Returns true if the proxy's
-    /// configuration must be computed again.
+    /// plan must be computed again.
     fn handle_reading(
         &mut self,
         id: SubscriptionId,
@@ -402,12 +389,9 @@ impl ProxyUpdater {
         };
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
-            // This read returned the same data as before, so there is usually nothing to do. But if
-            // the previous read failed, the proxy's status still shows that error, and only
-            // recomputing the proxy's configuration clears it.
-            //
-            // That does not apply to certificates and service instances (`is_forwarded`). They are
-            // sent straight to the proxy, and their errors never appear in its status.
+            // The data is unchanged, but an earlier read's error stays in the proxy's status until
+            // the plan is computed again. Errors about certificates and instances (`is_forwarded`)
+            // never appear in that status.
             let is_plan_input = !topic.is_forwarded();
             return had_error && is_plan_input;
         }
@@ -430,15 +414,13 @@ impl ProxyUpdater {
                 }
                 updates.push(Update::Instances(instances));
             }
-            // Certificates and service instances were handled above. Any other data that arrives is
-            // an input to the proxy's configuration, so return true to make the caller recompute
-            // the configuration.
+            // All other data is an input to the proxy's plan, which must be computed again.
             _ => return true,
         }
         false
     }
 
-    /// Records that a subscription's read has failed. Returns true if the proxy's configuration
+    /// Records that a subscription's read has failed. Returns true if the proxy's plan
     /// must be recomputed.
     fn handle_error(
         &mut self,
@@ -472,7 +454,7 @@ impl ProxyUpdater {
         !topic.is_forwarded()
     }
 
-    /// Computes the proxy's configuration again, and adds any change or new problem to `updates`.
+    /// Computes the proxy's plan again, and adds any change or new problem to `updates`.
     fn plan_again(&mut self, updates: &mut Vec<Update>) {
         match self.authorization() {
             Authorization::Unknown => {}
@@ -504,7 +486,7 @@ impl ProxyUpdater {
         self.status.problem = problem;
     }
 
-    /// Returns the reason why the proxy's configuration may be out of date. `forbidden_to_agent`
+    /// Returns the reason why the proxy's plan may be out of date. `forbidden_to_agent`
     /// lists the services whose intentions the agent's own token may not read.
     fn current_problem(&self, forbidden_to_agent: Option<&[String]>) -> Option<String> {
         if let Some(error) = self.subscriptions.plan_error() {
@@ -537,9 +519,8 @@ impl ProxyUpdater {
         }
     }
 
-    /// Recomputes the proxy's configuration in the normal case, in which the proxy's ACL token is
-    /// valid. The data for the configuration is read with that token, not with the agent's. If the
-    /// data has not arrived yet, the old configuration is kept.
+    /// Recomputes the plan of a proxy whose ACL token is valid, from data that is read with that
+    /// token. If the data has not arrived yet, the old plan is kept.
     fn plan_as_proxy(&mut self, permissions: &Permissions) {
         let lacks_memory = self.is_cut_down();
         let mut planner = Planner {
@@ -569,14 +550,12 @@ impl ProxyUpdater {
         }
     }
 
-    /// Updates the intentions of a proxy whose ACL token has been revoked. The proxy may still be
-    /// serving connections, and must stop callers that a new intention denies. So the agent reads
-    /// the intentions with its own token. It updates nothing else, because the proxy has lost its
-    /// permission to read its configuration.
+    /// Updates the intentions of a proxy whose ACL token has been revoked, from data that is read
+    /// with the agent's own token. Nothing else is updated, because the proxy has lost its
+    /// permission to read its plan.
     ///
-    /// Returns the services whose intentions the agent's token is not allowed to read. Returns
-    /// `None` if nothing was computed, either because the proxy accepts no calls from other
-    /// services, or because the data has not arrived yet.
+    /// Returns the services whose intentions the agent's token may not read. Returns `None` if the
+    /// proxy accepts no calls from other services, or if the data has not arrived yet.
     fn plan_as_agent(&mut self, updates: &mut Vec<Update>) -> Option<Vec<String>> {
         let Subject::Proxy(proxy) = &self.subject else {
             return None;
@@ -602,38 +581,33 @@ impl ProxyUpdater {
             plan: new_plan,
             forbidden,
         } = planner.of_callers(proxy, &self.status.services, &permissions)?;
-        match &mut self.plan {
-            // The proxy's token is revoked, so the agent has computed only its intentions
-            // (`new_plan`). Merge them into the stored configuration, `plan`, if replacing `plan`
-            // would lose something that the proxy still needs. That can be:
-            //
-            // - Settings other than intentions, such as upstreams.
-            // - The old intentions of the services in `forbidden`, whose new intentions the agent
-            //   is not allowed to read.
-            Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
-                plan.take_intentions(&new_plan, &forbidden)
-            }
-            // The proxy's token is revoked, so the agent reads the intentions with its own token.
-            // That token may not read the intentions of the services in `forbidden`, and the agent
-            // has no earlier configuration to take them from. Send no update, so that the proxy
-            // keeps the intentions that it already has. An update without those services would make
-            // the proxy deny all their callers.
-            None if !forbidden.is_empty() => {}
-            // The proxy's token is revoked, so the agent has computed only its intentions
-            // (`new_plan`). The stored configuration is either missing, or the result of an earlier
-            // computation of this kind. So it has no other settings to preserve, such as upstreams,
-            // and can simply be replaced.
-            _ => self.plan = Some(new_plan),
-        }
+        self.store_intentions(new_plan, &forbidden);
         Some(forbidden)
     }
 
-    /// Adds the proxy's current configuration to `updates` with a new version number, unless the
+    /// Stores the intentions in `new_plan`, the partial plan for a proxy whose token is revoked.
+    /// `forbidden` lists the services whose intentions the agent's token could not read.
+    fn store_intentions(&mut self, new_plan: Plan, forbidden: &[String]) {
+        match &mut self.plan {
+            // Replacing the stored plan would lose settings such as upstreams, or the old
+            // intentions of the `forbidden` services. So merge the new intentions into it.
+            Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
+                plan.take_intentions(&new_plan, forbidden);
+            }
+            // A plan without the `forbidden` services would make the proxy deny all their callers.
+            // Store none, so that the proxy keeps the intentions that it already has.
+            None if !forbidden.is_empty() => {}
+            // The stored plan is missing or holds only intentions, so replacing it loses nothing.
+            _ => self.plan = Some(new_plan),
+        }
+    }
+
+    /// Adds the proxy's current plan to `updates` with a new version number, unless the
     /// proxy already has it.
     fn send_plan(&mut self, updates: &mut Vec<Update>) {
         let Some(mut plan) = self.plan.clone() else {
-            // There is no configuration to send, but the proxy must still be told if it was
-            // deregistered. It may be running with a configuration from before it reconnected.
+            // There is no plan to send, but the proxy must still be told if it was
+            // deregistered. It may be running with a plan from before it reconnected.
             if self.status.is_deregistered && !self.has_announced_deregistration {
                 self.has_announced_deregistration = true;
                 updates.push(Update::Unregistered);
@@ -652,13 +626,11 @@ impl ProxyUpdater {
     }
 
     /// Subscribes to the certificates and the service instances that the proxy's current
-    /// configuration refers to.
+    /// plan refers to.
     fn want_certificates_and_instances(&mut self) {
         let Some(plan) = &self.plan else { return };
-        // A configuration that holds only intentions (`is_partial`) has two possible causes. If the
-        // agent is short of memory, the proxy still needs certificates, so continue. Otherwise, the
-        // configuration dates from a time when the proxy's ACL token was revoked. Request no
-        // certificates for it, and wait until a full configuration has been computed.
+        // A partial plan without a memory shortage dates from a time when the proxy's ACL token was
+        // revoked. Request no certificates until a complete plan has been computed.
         let is_left_from_revocation = plan.is_partial && self.shortage.is_none();
         if is_left_from_revocation {
             return;

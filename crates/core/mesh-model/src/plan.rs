@@ -41,17 +41,14 @@ pub const RETRY_ON_RESET: u64 = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// The version of this proxy configuration. After applying the configuration, the proxy reports
-    /// this number to its agent, which thereby knows that the proxy is up to date. The value 0
-    /// means that the configuration has no version number.
+    /// The number that the proxy reports to its agent after applying this plan, so that the agent
+    /// knows that the proxy is up to date. 0 means that the plan has no version number.
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: u64,
-    /// True if this configuration is only an update of the proxy's intentions. The proxy applies
-    /// them, and keeps all its other settings.
-    ///
-    /// The agent sends this kind of update when it cannot send a full configuration, because it is
-    /// short of memory or the proxy's ACL token is revoked. The proxy may still be serving
-    /// connections then, and must stop callers that a new intention denies.
+    /// True if this plan is only an update of the proxy's intentions. The proxy applies them, and
+    /// keeps all its other settings. The agent sends such a plan when it is short of memory or the
+    /// proxy's ACL token is revoked, because the proxy must still stop callers that a new intention
+    /// denies.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_partial: bool,
     /// True while the proxy is deregistered from its agent. The proxy then stops accepting incoming
@@ -292,31 +289,25 @@ pub enum SourceKind {
 }
 
 impl Plan {
-    /// Returns the warnings about this proxy configuration that apply if the proxy is an xDS
-    /// client, such as Envoy.
+    /// Returns the warnings about this plan that apply if the proxy is an xDS client, such as
+    /// Envoy.
     pub fn warnings_for_envoy(&self) -> impl Iterator<Item = &String> {
         self.warnings
             .iter()
             .filter(|warning| !self.envoy.irrelevant_warnings.contains(warning))
     }
 
-    /// Prepares this configuration for an older proxy, which understands format versions only up to
-    /// `format`. Removes the parts that the proxy would reject.
+    /// Prepares this plan for an older proxy, which understands formats only up to `format`.
+    /// Removes the parts that the proxy would reject.
     ///
-    /// This method cannot make an update that holds only intentions (`is_partial`) readable for a
-    /// proxy that does not know that flag. With the flag cleared, the proxy would mistake the
-    /// intentions for its whole configuration. `Update::adapted_to` handles that case, by sending
-    /// the proxy a warning instead of the update.
+    /// A partial plan cannot be adapted, because an older proxy would mistake its intentions for
+    /// the whole configuration. `Update::adapted_to` sends a warning in its place.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            // The draining flags tell a deregistered proxy to close its ports but keep serving its
-            // open connections. A proxy that supports only format 1 or 2 does not know these flags,
-            // and would reject the configuration. So clear them, which leaves that proxy's ports
-            // open.
-            //
-            // Removing the listeners would close the ports, but the listeners also hold the
-            // intentions. The open connections would then miss later changes to intentions.
+            // A proxy with format 1 or 2 would reject the draining flags, so its ports have to stay
+            // open. Removing the listeners would close the ports, but the open connections would
+            // then miss later changes to the listeners' intentions.
             self.set_draining(false);
             for listener in &mut self.listeners {
                 for site in &mut listener.sites {
@@ -344,13 +335,12 @@ impl Plan {
         }
     }
 
-    /// Copies the intentions and the protocol of each inbound service from the configuration `new`.
-    /// The protocol is included because intentions on HTTP requests depend on it.
+    /// Copies the intentions and the protocol of each inbound service from the plan `new`. The
+    /// protocol is included because intentions on HTTP requests depend on it.
     ///
-    /// `unknown` lists the services that are missing from `new` only because the agent's token may
-    /// not read their intentions. Nothing shows that their intentions have changed, so they keep
-    /// the current ones. Any other service that is missing from `new` no longer belongs to the
-    /// proxy, so all its callers are denied.
+    /// A service that is missing from `new` no longer belongs to the proxy, so all its callers are
+    /// denied. The exception are the services in `unknown`, whose intentions the agent's token may
+    /// not read. They keep their current intentions.
     pub fn take_intentions(&mut self, new: &Plan, unknown: &[String]) {
         for site in inbound_sites_mut(&mut self.listeners) {
             let new_site =
@@ -373,10 +363,8 @@ impl Plan {
             .any(|listener| listener.role == Role::Inbound)
     }
 
-    /// Reduces this proxy configuration to its inbound listeners, which hold the intentions, and
-    /// marks it as partial. A proxy that receives it updates its intentions, and keeps its other
-    /// settings. The agent sends partial configurations when the proxy's token is revoked, or when
-    /// memory is short.
+    /// Reduces this plan to its inbound listeners, which hold the intentions, and marks it as
+    /// partial. A proxy that receives it updates its intentions, and keeps its other settings.
     pub fn make_partial(&mut self) {
         self.is_partial = true;
         self.listeners
@@ -394,8 +382,8 @@ impl Plan {
         }
     }
 
-    /// Returns the configuration that a proxy ends up with if it runs `self` and then receives
-    /// `new`. A complete `new` replaces `self`, and a partial one is merged into it.
+    /// Returns the plan that a proxy ends up with if it runs `self` and then receives `new`. A
+    /// complete `new` replaces `self`, and a partial one is merged into it.
     pub fn followed_by(&self, new: Plan) -> Plan {
         if !new.is_partial {
             return new;

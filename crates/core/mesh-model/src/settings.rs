@@ -106,10 +106,8 @@ impl ProxySettings {
 
         let mut config: ProxyConfig = findings.decode(other_keys, "Config");
         config.protocol = findings.protocol(&config.protocol, "Config.protocol");
-        // Users get a warning if they set an option that only Envoy applies, and
-        // `findings.only_for_envoy` collects those options. The decoding above has added most of
-        // them, but it treats zero as unset. An idle timeout of zero is a real setting, so add it
-        // here.
+        // Decoding has recorded the settings that only Envoy applies, but it treats zero as unset.
+        // An idle timeout of zero is a real setting, so record it here.
         if config.local_idle_timeout_ms == Some(0) {
             findings
                 .only_for_envoy

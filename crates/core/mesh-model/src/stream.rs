@@ -62,12 +62,8 @@ pub enum Update {
 /// `Unregistered`, and configurations that update only the intentions (`Plan::is_partial`).
 const FORMAT_WITH_PARTIAL_PLANS: u32 = 3;
 
-/// The warning for a proxy whose version of Tribune predates updates that contain only intentions.
+/// The warning for a proxy that is too old to understand an update that contains only intentions.
 /// It is sent in place of such an update.
-///
-/// The agent sends these updates when it cannot send a whole configuration, because the proxy's
-/// token is invalid or the agent is short of memory. They let the proxy keep enforcing current
-/// access rules.
 const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, because its token is \
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 
@@ -118,9 +114,8 @@ pub enum Report {
     /// The name of a service, and the number of calls that it has received since the proxy's last
     /// report, for each calling service.
     ///
-    /// This is the older and simpler form of `Report::Traffic`. A proxy uses it if there are no
-    /// latencies, errors or outgoing calls to report. The proxy also falls back to it if the agent
-    /// runs an older version of Tribune, which rejects `Report::Traffic`.
+    /// This is the older form of `Report::Traffic`. A proxy uses it if there are no latencies,
+    /// errors or outgoing calls to report, or if its agent rejects `Report::Traffic`.
     Calls(String, Vec<(String, Calls)>),
     /// The proxy has applied the configuration with this version number.
     Applied(u64),

@@ -1,5 +1,9 @@
 //! Determines the services behind an ingress or terminating gateway, and checks the host names in
 //! an ingress gateway's certificate.
+//!
+//! A gateway's configuration entry has a list of *items*. An item names one service, or is the
+//! wildcard `*`. `wildcard_services` finds the services that `*` stands for, `expand` pairs each
+//! service with its item, and `services` lists them for the API.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +19,10 @@ use tribune_state::catalog::{Instance, SERVER_SERVICE};
 
 use crate::discovery_chain::chain_protocol_of;
 use crate::validation::{InvalidEntry, require};
+
+/// The estimated memory of one [`GatewayService`], including its names and the spare capacity of
+/// the list that holds it.
+const GATEWAY_SERVICE_BYTES: usize = 1 << 10;
 
 /// An item of a gateway's list of services.
 pub(crate) trait Listed {
@@ -65,8 +73,8 @@ fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> 
 /// services in the mesh. For a terminating gateway, they are the services outside it.
 pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String> {
     let services = || catalog.iter().map(|instance| &instance.service);
-    // Collect the names of the services that are in the mesh. These names are in lower case, so the
-    // search at the end of this function must use lower case too.
+    // The names of the services in the mesh are in lower case, so the search below must use lower
+    // case too.
     let mut in_mesh: Vec<_> = services()
         .filter_map(|row| Some(row.connect_destination()?.to_string()))
         .collect();
@@ -229,9 +237,6 @@ pub fn services<E>(
 
     let mut services = Vec::new();
     if row.kind == kind::INGRESS {
-        // Collect the services that the gateway's configuration entry lists by name, rather than
-        // through `*`. The user has asked for these explicitly, so the loop below includes them
-        // without checking that their protocol matches the listener's.
         let named_in_entry = row
             .links
             .iter()
@@ -239,8 +244,9 @@ pub fn services<E>(
             .collect_set();
         for listener in read_row::<IngressGateway>(row).listeners.iter() {
             for (service, item) in expand(&listener.services, wildcard) {
-                // If the gateway's entry includes the service only through `*`, skip the service
-                // unless its protocol matches the listener's.
+                // A service that the gateway's entry includes only through `*` must have the
+                // listener's protocol. One that the user has listed by name is included whatever
+                // its protocol.
                 let is_named = named_in_entry.contains(&service.to_ascii_lowercase());
                 if is_named || listener.protocol == chain_protocol_of(entries, service) {
                     reserve(GATEWAY_SERVICE_BYTES + item.hosts.heap_bytes())?;
@@ -269,7 +275,3 @@ pub fn services<E>(
     services.order_by(|one, other| one.service.name.cmp(&other.service.name));
     Ok(services)
 }
-
-/// The estimated memory of one [`GatewayService`], including its names and the spare capacity of
-/// the list that holds it.
-const GATEWAY_SERVICE_BYTES: usize = 1 << 10;

@@ -1,5 +1,6 @@
 //! Warnings about the settings in a configuration entry or a proxy's registration that Tribune does
-//! not support.
+//! not support. `for_writer` checks an entry, and `of_service` a registration. A `Restriction` is
+//! an unsupported setting that would be unsafe to ignore.
 //!
 //! Most checks add the path of a field, such as `MeshGateway.Mode`, to one of the lists in
 //! `Findings`. `to_warnings` turns the paths into sentences. The lists `invalid` and `adjusted`
@@ -93,16 +94,7 @@ fn unsupported_parts(entry: &Entry) -> Vec<Warning> {
     // applies. Also collect the fields whose values are out of range.
     findings.add_marked(entry.as_field(), path_prefix);
     add_unsupported_values(entry, &mut findings);
-    let mut unknown_variables = BTreeSet::new();
-    for part in header_values(entry).flat_map(|(_, value)| template::parse(value)) {
-        match part {
-            Part::OfEnvoy(variable) => findings.only_for_envoy.push(variable),
-            Part::Unknown(variable) => {
-                unknown_variables.insert(variable);
-            }
-            Part::Text(_) | Part::Variable(..) => {}
-        }
-    }
+    let unknown_variables = check_header_variables(entry, &mut findings);
 
     let mut general = Vec::new();
     general.extend(of_tiny_durations(entry));
@@ -123,6 +115,22 @@ fn unsupported_parts(entry: &Entry) -> Vec<Warning> {
     let mut warnings = to_warnings(&findings);
     warnings.extend(general.into_iter().map(Warning::General));
     warnings
+}
+
+/// Checks the variables in the header values of an entry. Adds those that only Envoy knows to
+/// `findings`, and returns the unknown ones.
+fn check_header_variables(entry: &Entry, findings: &mut Findings) -> BTreeSet<String> {
+    let mut unknown_variables = BTreeSet::new();
+    for part in header_values(entry).flat_map(|(_, value)| template::parse(value)) {
+        match part {
+            Part::OfEnvoy(variable) => findings.only_for_envoy.push(variable),
+            Part::Unknown(variable) => {
+                unknown_variables.insert(variable);
+            }
+            Part::Text(_) | Part::Variable(..) => {}
+        }
+    }
+    unknown_variables
 }
 
 /// Returns warnings about the proxy settings in a service definition, or about those of its sidecar
@@ -251,10 +259,9 @@ pub fn of_missing_sni_for(entry: &TerminatingGateway, service: &str) -> Option<S
     of_missing_sni(std::slice::from_ref(linked))
 }
 
-/// A `service-defaults` entry without a protocol makes discovery chains treat its service as TCP,
-/// even if `proxy-defaults` sets HTTP. [`of_hidden_protocols`] warns about that, and needs entries
-/// of both kinds to do so. Given `entry` of one kind, this returns the other kind, or `None` if
-/// `entry` cannot cause the warning.
+/// Returns the kind of the other entries that [`of_hidden_protocols`] needs in order to check
+/// `entry`, or `None` if `entry` cannot cause that warning. The check compares `service-defaults`
+/// with `proxy-defaults`.
 pub fn related_kind(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceDefaults(entry) if !entry.protocol.is_set() => Some(kind::PROXY_DEFAULTS),
@@ -329,9 +336,8 @@ fn missing_feature(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// Checks the fields of `entry` for which Tribune supports only some values, such as the proxy
-/// mode. Each field that has an unsupported value is recorded in `findings`, which later becomes
-/// warnings for the user.
+/// Records in `findings` the fields of `entry` that Tribune supports, but not with the given value.
+/// The proxy mode is an example.
 fn add_unsupported_values(entry: &Entry, findings: &mut Findings) {
     match entry {
         Entry::ServiceDefaults(entry) => {

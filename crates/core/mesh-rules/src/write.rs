@@ -172,7 +172,18 @@ pub fn plan(
             return Ok(Some(command));
         }
     };
+    plan_entry_change(entries, datacenter, &key, new_entry, cas)
+}
 
+/// Returns the command that stores `new_entry` under `key`, or deletes the entry if `new_entry` is
+/// `None`. The result is `None` if the `cas` index does not match the stored entry.
+fn plan_entry_change(
+    entries: &EntryTables,
+    datacenter: &str,
+    key: &EntryKey,
+    new_entry: Option<Entry>,
+    cas: Option<u64>,
+) -> Result<Option<EntryCommand>, WriteError> {
     let new = match new_entry {
         Some(entry) => {
             let row = entry.to_row();
@@ -341,20 +352,7 @@ pub fn check_graph(
     changed_kind: &str,
     name: &str,
 ) -> Result<Vec<String>, WriteError> {
-    if kind::GATEWAYS.contains(&changed_kind)
-        && let Some(other) = kind::GATEWAYS
-            .into_iter()
-            .find(|other| *other != changed_kind)
-    {
-        let is_name_shared = kind::GATEWAYS
-            .iter()
-            .all(|kind| entries.get(kind, name).is_some());
-        require!(
-            !is_name_shared,
-            "cannot create a {changed_kind:?} config entry with name {name:?}, a {other:?} config \
-             entry with that name already exists"
-        );
-    }
+    check_gateway_name(entries, changed_kind, name)?;
 
     let services = affected_services(entries, changed_kind, name);
     let listeners = listener_protocols(entries, &services);
@@ -386,6 +384,29 @@ pub fn check_graph(
         );
     }
     Ok(too_large)
+}
+
+/// Fails if the changed entry belongs to a gateway, and both kinds of gateway have this `name`.
+fn check_gateway_name(
+    entries: &EntryTables,
+    changed_kind: &str,
+    name: &str,
+) -> Result<(), WriteError> {
+    if kind::GATEWAYS.contains(&changed_kind)
+        && let Some(other) = kind::GATEWAYS
+            .into_iter()
+            .find(|other| *other != changed_kind)
+    {
+        let is_name_shared = kind::GATEWAYS
+            .iter()
+            .all(|kind| entries.get(kind, name).is_some());
+        require!(
+            !is_name_shared,
+            "cannot create a {changed_kind:?} config entry with name {name:?}, a {other:?} config \
+             entry with that name already exists"
+        );
+    }
+    Ok(())
 }
 
 /// Returns true if an intention for the destination `service` has HTTP permissions.

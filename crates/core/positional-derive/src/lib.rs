@@ -99,10 +99,9 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
             }
             _ => {
                 let values = read_fields(fields);
-                // This variant has named fields or is a tuple, so the generated code reads it in
-                // two steps, with one match arm for each. First, `from_variant` asks the
-                // deserializer for the variant's fields. The deserializer then calls back into
-                // `from_fields`, which reads the fields and builds the variant.
+                // A tuple or struct variant needs two match arms. `from_variant` asks the
+                // deserializer for the fields, and the deserializer calls back into `from_fields`,
+                // which builds the variant.
                 from_fields_arms.push(quote!(#variant_index => Ok(Self::#variant_name #values),));
                 visit_fields_of_variant(variant_index, fields)
             }

@@ -48,11 +48,12 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 /// format, see [`crate::cluster_identity::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
-/// A gossip tag that a server of a new, empty cluster sets if the pool has Consul servers, or
-/// another Tribune cluster that takes priority in serving Consul's agents. The other cluster may
-/// hold the datacenter's real data, so the new one should not accept writes. The tag tells the new
-/// cluster's first leader, which might not have seen those servers, to put the cluster in standby
-/// (a mode that rejects writes).
+/// The gossip tag that tells the first leader of a new, empty cluster to put the cluster in standby
+/// (a mode that rejects writes), because another cluster may hold the datacenter's real data. The
+/// leader might not have seen that cluster itself.
+///
+/// A server of the new cluster sets the tag if the pool has Consul servers, or another Tribune
+/// cluster that takes priority in serving Consul's agents.
 pub const MET_SERVERS: &str = "tribune_met";
 
 /// A gossip tag that a server sets if it is configured with `start_in_standby`. It asks the leader
@@ -71,15 +72,12 @@ pub const STREAMING_AGENT: &str = "tribune_streams";
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
 /// The gossip tag in which a server lists the Consul agents whose certificate problems have been
-/// fixed. Other servers that still list those agents in their tag `UNCERTIFIED_AGENT` can then stop
-/// doing so.
+/// fixed, so that other servers can remove them from their tag `UNCERTIFIED_AGENT`. Each line has a
+/// letter and an agent's name:
 ///
-/// Each line has a letter and an agent's name. The letter is `c` if the agent has connected with a
-/// valid certificate, or `s` if a new certificate was signed for it.
-///
-/// The difference matters to a server that has refused to renew an agent's certificate. That server
-/// waits for `s`, because the agent can still connect with its old certificate, so `c` does not
-/// show that renewal works again.
+/// - `c`: the agent has connected with a valid certificate.
+/// - `s`: a new certificate was signed for the agent. A server that has refused a renewal waits for
+///   this letter, because the agent can still connect with its old certificate.
 pub const CERTIFIED_AGENT: &str = "tribune_certified";
 
 /// The tag that holds the expiry date of one of the agent's certificates. It is set only while that
@@ -246,16 +244,14 @@ fn keeper_address(member: &Member) -> Option<SocketAddr> {
 /// know the gossip key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OldAgents {
-    /// The addresses of the servers whose version is too old to prove that they know the gossip
-    /// key. Failed servers are included.
+    /// The addresses of the old servers, including failed ones.
     servers: BTreeSet<SocketAddr>,
     running_servers: BTreeSet<IpAddr>,
     running_clients: BTreeSet<IpAddr>,
 }
 
 impl OldAgents {
-    /// Finds the datacenter's Tribune agents whose version is too old to prove, on the server port,
-    /// that they know the gossip key.
+    /// Finds the datacenter's Tribune agents that are too old to have the tag `PORT_VERSION`.
     pub fn of(members: &Members, datacenter: &str) -> OldAgents {
         let mut old = OldAgents::default();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
@@ -267,9 +263,8 @@ impl OldAgents {
                 continue;
             }
 
-            // A current Tribune server may put the client role in its `ROLE` tag, to hide from
-            // Consul's agents. This member runs an old version of Tribune that never does that, so
-            // its `ROLE` tag shows whether it is a server.
+            // The `ROLE` tag is reliable here, because old versions of Tribune never pose as
+            // clients to hide from Consul's agents.
             let is_server = member.tags.get(ROLE) == Some(ROLE_SERVER);
             if is_server && let Some(address) = port_address(member) {
                 old.servers.insert(address);
@@ -307,7 +302,6 @@ impl OldAgents {
 pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
     let mut by_name = PoolMembers::new();
     for member in members.values() {
-        // Skip the members that are neither servers nor client agents of this datacenter.
         let is_agent = matches!(member.tags.get(ROLE), Some(ROLE_SERVER | ROLE_CLIENT));
         if !is_agent || !is_of(member, datacenter) {
             continue;

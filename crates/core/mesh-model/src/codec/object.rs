@@ -162,9 +162,8 @@ fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
         && decoder.is_entry
     {
         let is_default = !Opaque::is_set_in(value) || *value == "default";
-        // Tribune does not support namespaces or partitions, so it reports any value other than the
-        // default as an unknown key. The `Consumers` list of `exported-services` is exempt, because
-        // its purpose is to name the other partitions that may use a service.
+        // The `Consumers` list of `exported-services` may name any partition, because its purpose
+        // is to name the other partitions that may use a service.
         let is_consumer = tenancy == "partition" && decoder.is_below("Consumers");
         let is_allowed = is_default || is_consumer;
         if !is_allowed {

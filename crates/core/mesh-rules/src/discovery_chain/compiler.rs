@@ -30,6 +30,9 @@ pub(super) const STEPS_MAX: usize = 4096;
 /// The memory limit for one whole discovery chain. It covers the decoded configuration entries, and
 /// the parts of them that are copied into the chain's routes, splits and redirects.
 pub(super) const CHAIN_BYTES_MAX: usize = 16 << 20;
+/// The memory estimate of a discovery chain counts each target's id this many times. The chain
+/// holds several copies of the service, subset and datacenter names that make up the id.
+const TARGET_ID_COPIES: usize = 4;
 
 /// Compiles the discovery chain of a service.
 ///
@@ -71,10 +74,9 @@ pub(crate) fn compile_within(
         None
     };
     if router.is_some() {
-        // The first service that is passed to `visit_service` sets the protocol of the discovery
-        // chain, and that should be `service`. A router may send its first route to a different
-        // service, so visit `service` before following any route. Without a router, the only route
-        // starts at `service` anyway.
+        // The first service that is visited sets the protocol of the discovery chain. A router may
+        // send its first route to a different service, so visit `service` before following any
+        // route.
         compiler.visit_service(service)?;
         compiler.count_bytes(router.heap_bytes())?;
     }
@@ -166,8 +168,9 @@ impl<'a> Compiler<'a> {
     /// Adds `bytes` to the estimated memory that the compiled discovery chain needs, and fails if
     /// the total exceeds the limit.
     ///
-    /// Call this whenever the compiler clones data of unlimited size, such as a name or header
-    /// rules. With nested splitters, the same data can be cloned a great many times.
+    /// Call this whenever the compiler clones data of unlimited size, such as header rules or the
+    /// service name of a splitter or redirect. With nested splitters, the same data can be cloned a
+    /// great many times.
     fn count_bytes(&mut self, bytes: usize) -> Result<(), ChainError> {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
@@ -266,9 +269,6 @@ impl<'a> Compiler<'a> {
     ) -> Option<Arc<ServiceSplitter>> {
         let is_split_to_itself = outer.last().copied() == Some(target.service.as_str());
         let applies = self.caller_speaks_http() && target.subset.is_empty() && !is_split_to_itself;
-        // `entries_of` decodes the service's configuration entries and caches them. Calling it even
-        // if no splitter applies wastes nothing, because resolving `target` needs the same entries
-        // next.
         let entries = self.entries_of(&target.service);
         if applies {
             entries.splitter.clone()
@@ -300,9 +300,6 @@ impl<'a> Compiler<'a> {
         } else if path.len() > DEPTH_MAX {
             return Err(ChainError::TooDeep(self.request.service.to_owned()));
         }
-        // Expanding a splitter clones the name of its service. A name may be long, and nested
-        // splitters are expanded many times, so count the name against the memory limit of the
-        // discovery chain.
         self.count_bytes(target.service.len())?;
         let mut splits = Vec::new();
         for definition in splitter.splits.iter() {
@@ -339,14 +336,7 @@ impl<'a> Compiler<'a> {
         let entries = self.entries_of(&target.service);
         check_target(&target, entries.defaults.as_ref())?;
 
-        let requested_timeout = self.request.overrides.connect_timeout;
-        target.connect_timeout = if requested_timeout.0 > 0 {
-            requested_timeout
-        } else if target.resolver.connect_timeout.0 > 0 {
-            target.resolver.connect_timeout
-        } else {
-            CONNECT_TIMEOUT
-        };
+        target.connect_timeout = self.connect_timeout(&target.resolver);
 
         let resolver = &target.resolver;
         let id_bytes = target.id().len();
@@ -354,12 +344,22 @@ impl<'a> Compiler<'a> {
             .subsets
             .get(&target.subset)
             .map_or(0, Subset::heap_bytes);
-        // Count the new target against the memory limit of the discovery chain. The target's id is
-        // made of its service, subset and datacenter names. The chain holds several copies of those
-        // names, so allow four times the length of the id for them.
-        self.count_bytes(4 * id_bytes + filter_bytes + resolver.load_balancer.heap_bytes())?;
+        let balancer_bytes = resolver.load_balancer.heap_bytes();
+        self.count_bytes(TARGET_ID_COPIES * id_bytes + filter_bytes + balancer_bytes)?;
         self.targets.insert(target.id(), target.clone());
         Ok(target)
+    }
+
+    /// Returns a target's connect timeout: the request's, or else the resolver's, or the default.
+    fn connect_timeout(&self, resolver: &ServiceResolver) -> GoDuration {
+        let requested_timeout = self.request.overrides.connect_timeout;
+        if requested_timeout.0 > 0 {
+            requested_timeout
+        } else if resolver.connect_timeout.0 > 0 {
+            resolver.connect_timeout
+        } else {
+            CONNECT_TIMEOUT
+        }
     }
 
     /// Follows the redirects in `service-resolver` entries, starting at `target`, and returns the
@@ -379,8 +379,6 @@ impl<'a> Compiler<'a> {
             } else if path.len() > DEPTH_MAX {
                 return Err(ChainError::TooDeep(self.request.service.to_owned()));
             }
-            // Each redirect that is followed copies the name of a service. A name may be long, so
-            // count it against the memory limit of the discovery chain.
             self.count_bytes(target.service.len())?;
             let resolver = self.entries_of(&target.service).resolver.clone();
             let next = resolver.redirect.as_ref().map(|to| redirected(&target, to));

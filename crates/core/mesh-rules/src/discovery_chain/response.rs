@@ -161,12 +161,10 @@ impl Graph<'_> {
         let mut node = ApiNode::default();
         for split in &route.splits {
             let next_node = self.add_resolver(split).unwrap_or_default();
-            // Splitters can be nested, so `definitions` has one item for each splitter on the way,
-            // with the outermost first. The API shows only the last item.
+            // Of nested splitters, the API shows only the definition in the innermost one.
             let Some(definition) = split.definitions.last().cloned() else {
-                // `definitions` is empty, so no `service-splitter` entry applies to this route. The
-                // compiled chain represents that as a single split with all the traffic. The API
-                // shows no splitter node in this case, so return the resolver's node directly.
+                // No `service-splitter` entry applies, so this is the route's only split. The API
+                // shows no splitter node then, and leads straight to the resolver's node.
                 return next_node;
             };
             // A splitter node shows the first hash-based load balancing policy among its resolvers.

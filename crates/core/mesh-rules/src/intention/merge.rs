@@ -22,23 +22,19 @@ pub struct Versions<'a> {
 }
 
 /// Resolves a replication conflict in which two datacenters may both have changed a
-/// `service-intentions` entry. Returns the merged entry, or `None` if there are no intentions to
-/// keep.
+/// `service-intentions` entry.
 ///
-/// The result starts as the local entry (`versions.copy`). An intention from the remote entry
-/// (`versions.source`) is taken only if it is stricter than the local one for the same caller. So a
-/// deny normally reaches this datacenter, and the merge grants no new access.
+/// The result starts as `versions.copy`. An intention from `versions.source` is taken only if it is
+/// stricter than the copy's for the same caller. So a deny normally reaches this datacenter, and
+/// the merge grants no new access.
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     let mut merged = intentions_by_caller(versions.copy);
     for (caller, in_source) in intentions_by_caller(versions.source) {
-        // We are merging two datacenters' conflicting intentions, and must not grant new access. So
-        // take the remote intention for `caller` only if it is stricter than the local one.
-        //
-        // If there is no local intention for `caller`, a wildcard intention or the default policy
-        // may be denying that caller. In that case, take the remote intention only if it is a deny.
         let source_reach = Reach::of(&in_source);
         let allows_less = match merged.get(&caller) {
             Some(in_copy) => source_reach < Reach::of(in_copy),
+            // A wildcard intention or the default policy may be denying this caller, so take only
+            // a deny from the source datacenter.
             None => source_reach == Reach::Nothing,
         };
         if allows_less {
@@ -70,9 +66,8 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
 }
 
 /// Applies one datacenter's deletions of intentions to the `service-intentions` entry `entry`, and
-/// returns the result. Replication uses this to resolve a conflict between two datacenters.
-/// Intentions that deny are always kept, because dropping one could let in a caller that an
-/// operator has blocked.
+/// returns the result. Intentions that deny are always kept, because dropping one could let in a
+/// caller that an operator has blocked.
 ///
 /// `side` is the entry as the deleting datacenter has it. An intention can be missing from `side`
 /// because it was deleted there, or because it was never replicated there. `was_deleted` returns
@@ -90,12 +85,8 @@ pub fn without_deleted(
         !(is_removable && was_deleted(&caller.name, &caller.peer))
     });
 
-    // Build an entry that has the intentions in `kept`. To avoid encoding a new entry, `entry_of`
-    // returns `source` or `copy` unchanged if one of them has exactly those intentions, and prefers
-    // `source`.
-    //
-    // If no intention was removed, pass no `source`, so that `entry` itself is returned. Callers
-    // compare the result with `entry` to see whether anything has changed.
+    // If no intention was removed, offer `entry_of` only `entry` to reuse, so that it is returned
+    // unchanged. The result is later compared with `entry` to see whether anything has changed.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),
@@ -174,10 +165,9 @@ fn intentions_by_caller(row: Option<&EntryRow>) -> IntentionsByCaller {
         .collect()
 }
 
-/// Builds a `service-intentions` entry with the `merged` intentions. `copy` is the local
-/// datacenter's existing entry, and `source` is the remote datacenter's.
+/// Builds a `service-intentions` entry with the `merged` intentions.
 ///
-/// If one of those entries already has exactly the merged intentions, it is returned as it is.
+/// If `source` or else `copy` already has exactly those intentions, it is returned as it is.
 /// Encoding it again could change its bytes, and it would then look like a modified entry.
 fn entry_of(
     Versions { copy, source }: Versions<'_>,

@@ -112,8 +112,8 @@ impl<'a> Builder<'a> {
         };
         plan.warnings.extend(forbidden_warnings(self.inputs));
         for warning in warnings::of_registration(&self.proxy, self.findings) {
-            // Every warning goes into `plan.warnings`. A warning that does not apply to Envoy is
-            // also added to `irrelevant_warnings`, so that it can be hidden if the proxy is Envoy.
+            // Mark the warnings that do not apply to Envoy, so that they can be hidden if the proxy
+            // is Envoy.
             if let Warning::UnlessEnvoy(text) = &warning {
                 plan.envoy.irrelevant_warnings.push(text.clone());
             }
@@ -205,10 +205,10 @@ impl<'a> Builder<'a> {
             let addresses = self.gateway_addresses(&listener);
             let bytes = size::of_listener(&listener, &self.routing.targets);
             for (position, address) in addresses.into_iter().enumerate() {
-                // Add one clone of the listener for each address, within the size limit of the
-                // proxy's configuration. The first clone replaces the original listener, so it
-                // takes no extra space. Each further clone is added only if it fits.
-                if position == 0 || self.reserve_listener_copy(bytes).is_ok() {
+                // The first copy of the listener replaces the original, so it takes no extra
+                // memory. Each further copy is added only if it fits into the plan's memory limit.
+                let replaces_original = position == 0;
+                if replaces_original || self.reserve_listener_copy(bytes).is_ok() {
                     self.plan.listeners.push(Listener {
                         address,
                         ..listener.clone()
@@ -252,9 +252,7 @@ impl<'a> Builder<'a> {
     /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
     /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
-        // Reserve memory in two parts: `reserve_site` covers the fixed size of a listener, and
-        // `bytes` covers the listener's contents. Both calls fail if the proxy's configuration has
-        // exceeded its memory limit.
+        // `reserve_site` covers the fixed size of a listener, and `bytes` covers its contents.
         let site_result = self.reserve_site(&[]);
         let contents_result = self.routing.reserve(bytes);
         site_result.and(contents_result)

@@ -124,11 +124,9 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
     });
 }
 
-/// Returns the routes to all services of a listener, with the most specific hosts first.
-///
-/// The configuration that an agent computes for the gateway has a size limit. Once that limit is
-/// reached, the remaining services get no routes, and `Builder::finish` adds a warning that the
-/// configuration is incomplete.
+/// Returns the routes to all services of a listener, with the most specific hosts first. Once the
+/// plan's memory limit is reached, the remaining services get no routes, and `Builder::finish`
+/// warns about that.
 fn listener_routes(
     builder: &mut Builder<'_>,
     entry: &IngressGateway,
@@ -177,10 +175,9 @@ fn listener_routes(
 fn add_host_names(builder: &mut Builder<'_>, entry: &IngressGateway) {
     let datacenter = builder.inputs.datacenter;
     let domain = builder.inputs.domain.trim_matches('.');
-    // The gateway's certificate must not cover a name like `server.dc1.consul`, or the gateway
-    // could impersonate a server. This code knows only the local datacenter, so it lets
-    // `*.dc2.consul` through, although that covers `server.dc2.consul`. The server that signs the
-    // certificate knows all datacenters, and removes any name that covers a server.
+    // Only the local datacenter is known here, so `*.dc2.consul` passes although it covers
+    // `server.dc2.consul`. The server that signs the certificate knows all datacenters, and removes
+    // such a name.
     let datacenters = [datacenter.to_owned()].into();
     let is_allowed = |host: &String| !gateway::is_name_of_server(host, domain, &datacenters);
     let (mut host_names, server_names): (Vec<_>, Vec<_>) =
@@ -280,10 +277,8 @@ fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressServic
         .map(|route| size::of_route(route, &builder.routing.targets));
     let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
     let host_name_bytes = routes.len() * item.hosts.heap_bytes();
-    // Each of the service's host names gets its own copy of the routes, extended by the header
-    // changes that the gateway's entry configures for the service (`header_bytes`). Memory for one
-    // copy without those changes is already reserved. So the first host name adds only
-    // `header_bytes`, and each further one adds a full copy.
+    // Each host name gets its own copy of the routes. One copy is already reserved, apart from the
+    // gateway's header changes, so the first host name adds only `header_bytes`.
     let further_hosts = item.hosts.len().saturating_sub(1);
     header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }

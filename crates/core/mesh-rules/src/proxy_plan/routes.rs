@@ -17,7 +17,8 @@ use tribune_mesh_model::{EntryTables, Protocol, size};
 use tribune_sorted::SortedMap;
 
 use crate::discovery_chain::{
-    self, Chain, ChainError, ChainRequest, ChainRoute, ChainTarget, PLAN_BYTES_MAX, hundredths,
+    self, Chain, ChainError, ChainRequest, ChainRoute, ChainSplit, ChainTarget, PLAN_BYTES_MAX,
+    hundredths,
 };
 
 /// One proxy's configuration may use the agent's memory divided by this number, or `PLAN_BYTES_MAX`
@@ -33,11 +34,8 @@ pub(super) struct Routing<'a> {
     pub targets: Vec<Target>,
     /// The positions in `targets`, by the name of the service or query that they call.
     positions_by_name: SortedMap<String, Vec<usize>>,
-    /// The estimated memory of the proxy's configuration so far. This number never decreases, so
-    /// once it exceeds `bytes_max`, every later call of `reserve` fails.
-    ///
-    /// `add` and `route_to` increase the number without checking the limit. If they exceed the
-    /// limit, the next call of `reserve` fails.
+    /// The estimated memory of the proxy's plan so far, which never decreases. `add` and `route_to`
+    /// increase it without checking `bytes_max`, and leave that to the next call of `reserve`.
     bytes: usize,
     pub bytes_max: usize,
 }
@@ -97,12 +95,9 @@ impl<'a> Routing<'a> {
         position
     }
 
-    /// Keeps the first `count` items of `self.targets` (the groups of instances that routes lead
-    /// to), and removes the later ones.
-    ///
-    /// The memory estimate `self.bytes` is deliberately not reduced. If the configuration has
-    /// exceeded its memory limit, `is_full` must stay true, so that the user is warned that
-    /// something was left out.
+    /// Removes all targets after the first `count`. The memory estimate is deliberately not
+    /// reduced: `is_full` must stay true for a plan that has exceeded its limit, so that the user
+    /// is warned that something was left out.
     fn keep_first_targets(&mut self, count: usize) {
         for target in self.targets.drain(count..) {
             if let Some(positions) = self.positions_by_name.get_mut(&target.source.name) {
@@ -128,11 +123,8 @@ impl<'a> Routing<'a> {
         route
     }
 
-    /// Builds a proxy's routes to one service or prepared query. The result is a `Site`, which
-    /// bundles those routes with the protocol that they use.
-    ///
-    /// The groups of instances that the routes lead to are added to `self.targets`. On failure,
-    /// `self.targets` is left as it was.
+    /// Builds a proxy's routes to one service or prepared query, and adds their targets to
+    /// `self.targets`. On failure, `self.targets` is left as it was.
     pub fn site(
         &mut self,
         request: &ChainRequest<'_>,
@@ -192,14 +184,7 @@ impl<'a> Routing<'a> {
             HeaderRules::new(&destination.request_headers, &destination.response_headers);
         let mut splits = Vec::with_capacity(route.splits.len());
         for split in &route.splits {
-            let mut targets = Vec::new();
-            for chain_target in chain.targets_of(split) {
-                let mut plan_target = target(chain_target, chain.protocol, template.clone());
-                if destination.request_timeout.is_set() {
-                    plan_target.response_timeout = destination.request_timeout;
-                }
-                targets.push(self.add(plan_target));
-            }
+            let targets = self.add_split_targets(chain, split, &destination, template);
             // Header rules apply from the inside out: the innermost splitter's first, and the
             // route's last.
             let splitter_headers =
@@ -232,6 +217,26 @@ impl<'a> Routing<'a> {
             splits,
             ..without_splits
         })
+    }
+
+    /// Adds the targets of one split, and returns their positions in failover order. The request
+    /// timeout of the route's `destination` overrides that of each target's resolver.
+    fn add_split_targets(
+        &mut self,
+        chain: &Chain,
+        split: &ChainSplit,
+        destination: &RouteDestination,
+        template: &Target,
+    ) -> Vec<usize> {
+        let mut positions = Vec::new();
+        for chain_target in chain.targets_of(split) {
+            let mut plan_target = target(chain_target, chain.protocol, template.clone());
+            if destination.request_timeout.is_set() {
+                plan_target.response_timeout = destination.request_timeout;
+            }
+            positions.push(self.add(plan_target));
+        }
+        positions
     }
 }
 
