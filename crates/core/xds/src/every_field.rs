@@ -1,6 +1,9 @@
 //! Tests that no setting is silently ignored. It sets each field of each configuration entry, and
 //! of a proxy's registration, in a small mesh. The field must either change what Tribune's proxy
 //! and Envoy are sent, or cause a warning. `testdata/idle-fields.txt` lists the exceptions.
+//!
+//! Each test collects one `Case` per field, and passes them to `check`. For each case, `verdict`
+//! sets the field in several variations of the mesh, and compares the `Outcome` before and after.
 
 use std::time::Duration;
 
@@ -58,6 +61,7 @@ fn values_of(shape: &Shape) -> Vec<Value> {
     values.as_array().unwrap().clone()
 }
 
+/// Adds a case for each field within the setting at `pointer`, whose type is `shape`.
 fn add_cases(shape: &Shape, pointer: String, cases: &mut Vec<Case>) {
     match shape {
         Shape::List(item) => add_cases(item, pointer + "/0", cases),
@@ -73,6 +77,7 @@ fn add_cases(shape: &Shape, pointer: String, cases: &mut Vec<Case>) {
     }
 }
 
+/// Like `add_cases`, but for a type of the HTTP API, which `schema` describes.
 fn add_api_cases(schema: &Schema, holds: &Type, pointer: String, cases: &mut Vec<Case>) {
     let texts = json!([
         "v2",
@@ -102,6 +107,7 @@ fn add_api_cases(schema: &Schema, holds: &Type, pointer: String, cases: &mut Vec
     }
 }
 
+/// Writes `value` at the JSON pointer `pointer`, and creates missing objects and lists on the way.
 fn set(at: &mut Value, pointer: &str, value: &Value) {
     let place = pointer.split('/').skip(1).fold(at, |at, step| {
         if step == "0" {
@@ -147,7 +153,8 @@ fn outcome(mesh: &Value) -> Option<Outcome> {
     Some(outcome)
 }
 
-fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outcome) {
+/// Adds the configurations and the warnings of one proxy to `outcome`.
+fn add_proxy(proxy: Registration, entries: &EntryTables, outcome: &mut Outcome) {
     let datacenter = "dc1";
     let domain = "consul.";
     let plan_inputs = PlanInputs {
@@ -161,12 +168,16 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     };
     let update = Update::Plan(proxy_plan::build(&proxy, plan_inputs).into());
     outcome.for_own_proxy += &update.to_line();
+    add_envoy_resources(update, outcome);
+    outcome.for_envoy += &envoy_bootstrap(proxy, entries, datacenter);
+}
+
+/// Adds the versions of the xDS resources that Envoy gets for a plan, and the plan's warnings.
+fn add_envoy_resources(update: Update, outcome: &mut Outcome) {
     let is_grpc = false;
     let mut inputs = Inputs::new(is_grpc);
-    // `of_proxy` below builds no Envoy resources until `inputs` knows the mesh's trust domain. The
-    // domain normally arrives with a certificate. To save creating one, this test sends
-    // `Update::Revoked`, the notice that the proxy's ACL token has lost its permission. That notice
-    // also has a field for the trust domain.
+    // No Envoy resources are built until the mesh's trust domain is known. `Update::Revoked`
+    // supplies the domain, and saves creating the certificate that normally does.
     inputs.take(
         Update::Revoked {
             trust_domain: "test.consul".into(),
@@ -184,6 +195,10 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     outcome
         .for_envoy
         .extend(resources.map(|resource| resource.version.as_str()));
+}
+
+/// Returns Envoy's bootstrap file for a proxy, or the error that prevents building it.
+fn envoy_bootstrap(mut proxy: Registration, entries: &EntryTables, datacenter: &str) -> String {
     proxy.proxy = proxy_plan::with_defaults(&proxy.proxy, entries);
     let link = AgentLink {
         address: "127.0.0.1:8502".into(),
@@ -201,10 +216,10 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
         variable: &|_| None,
     };
     let file = bootstrap::for_proxy(&link, &proxy, &options, &mut Findings::default());
-    outcome.for_envoy += &match file {
+    match file {
         Ok(file) => serde_json::to_string(&file).unwrap(),
         Err(error) => error.to_string(),
-    };
+    }
 }
 
 /// Returns the mesh configurations in which to test the field at `pointer`. One is not enough,
@@ -214,9 +229,8 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
 ///
 /// - One of `changes` is applied. Only changes to the field's own config entry or proxy are used.
 /// - One field is removed from the JSON object that contains the tested field.
-fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
-    // `pointer` is the JSON pointer of the field under test. Its beginning, up to the third slash,
-    // names the config entry or the proxy that has the field, as in `/proxies/sidecar/`.
+fn mesh_variations(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
+    // The JSON pointer of a field starts with its config entry or proxy, as in `/proxies/sidecar/`.
     let owner: String = pointer.split_inclusive('/').take(3).collect();
     let changed = changes
         .iter()
@@ -228,15 +242,15 @@ fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value
         }
         mesh
     });
-    // Find the JSON object that contains the field under test, whose JSON pointer is `pointer`. If
-    // the field is a list, `pointer` ends in `/0` for the list's first item, so strip that first.
+    // Find the JSON object that contains the tested field. A trailing `/0` selects the first item
+    // of a list, and is not a field's name.
     let parent = pointer.trim_end_matches("/0").rsplit_once('/').unwrap().0;
     let neighbours = mesh
         .pointer(parent)
         .and_then(Value::as_object)
         .into_iter()
         .flatten();
-    let without = neighbours.map(|(key, _)| {
+    let with_one_removed = neighbours.map(|(key, _)| {
         let mut mesh = mesh.clone();
         mesh.pointer_mut(parent)
             .unwrap()
@@ -248,7 +262,7 @@ fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value
     [mesh.clone()]
         .into_iter()
         .chain(changed)
-        .chain(without)
+        .chain(with_one_removed)
         .collect()
 }
 
@@ -259,40 +273,33 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
     let mut is_accepted = false;
     let mut affects_own_proxy = false;
     let mut affects_envoy = false;
-    for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
+    for (position, mut mesh) in mesh_variations(fixture, pointer).into_iter().enumerate() {
         let is_plain_mesh = position == 0;
         let before = if is_plain_mesh { None } else { outcome(&mesh) };
-        // A field is tested by comparing the proxy configurations with and without it. `old` is the
-        // one without the field. It is normally `before`, which was computed for the current
-        // `mesh`.
-        //
-        // `plain`, the configuration for the unmodified test mesh, is used instead in two cases: if
-        // `mesh` is that unmodified mesh, or if `mesh` is invalid without the field and so yields
-        // no configuration.
+        // Compare with the proxy configurations from before the field is set. If this variation of
+        // the mesh is invalid without the field, use those of the unmodified mesh (`plain`).
         let old = before.as_ref().unwrap_or(plain);
         for value in values {
             set(&mut mesh, pointer, value);
             let Some(new) = outcome(&mesh) else { continue };
             is_accepted = true;
-            let added = || {
+            let new_warnings = || {
                 new.warnings
                     .iter()
                     .filter(|warning| !old.warnings.contains(warning))
             };
-            // A proxy passes the test if setting the field changes the proxy's configuration, or
-            // produces a new warning, because the user is then told that the field is ignored. A
-            // warning that starts with `ONLY_ENVOY` says that only the built-in proxy ignores the
-            // field. So it does not count for Envoy, whose configuration must really change.
-            affects_own_proxy |= new.for_own_proxy != old.for_own_proxy || added().count() > 0;
+            // A new warning counts as an effect, because it tells the user that the field is
+            // ignored. A warning that starts with `ONLY_ENVOY` says this only of the built-in
+            // proxy, so it does not count for Envoy.
+            affects_own_proxy |=
+                new.for_own_proxy != old.for_own_proxy || new_warnings().count() > 0;
             affects_envoy |= new.for_envoy != old.for_envoy
-                || added().any(|warning| !warning.starts_with(warnings::ONLY_ENVOY));
+                || new_warnings().any(|warning| !warning.starts_with(warnings::ONLY_ENVOY));
             if affects_own_proxy && affects_envoy {
                 return None;
             }
         }
     }
-    // Report which proxy silently ignores the field under test: Tribune's built-in proxy, Envoy, or
-    // both. Report "refused" if none of the tried values was valid for the field.
     Some(match (is_accepted, affects_own_proxy, affects_envoy) {
         (false, ..) => "refused",
         (_, false, false) => "both",
@@ -305,6 +312,7 @@ fn fixture() -> Fixture {
     serde_json::from_slice(include_bytes!("../testdata/mesh.json")).unwrap()
 }
 
+/// Asserts that the fields which are silently ignored are exactly those in `idle-fields.txt`.
 fn check(cases: &[Case]) {
     let fixture = fixture();
     let plain = outcome(&fixture.mesh).unwrap();
@@ -313,8 +321,7 @@ fn check(cases: &[Case]) {
         .lines()
         .collect();
     let mut differences = Vec::new();
-    // Each case tests that setting one field has an effect on a proxy. Skip the entries of `Meta`
-    // maps, which are free-form labels and are not meant to have any effect.
+    // Skip `Meta` maps, which hold free-form labels that are not meant to have any effect.
     for case in cases
         .iter()
         .filter(|(pointer, _)| !pointer.contains("Meta/"))

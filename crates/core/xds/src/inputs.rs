@@ -4,6 +4,9 @@
 //! The *plan* holds the listeners, routes and targets that the agent has computed for the client. A
 //! *source* says where a target's instances come from, and a *pool* holds those instances. The load
 //! balancer's `Selection` decides which of them get traffic, as it does for Tribune's own proxy.
+//!
+//! The catalog can lack usable instances merely because their agents are restarting or unreachable.
+//! The client then keeps its old endpoints, which may still work, for a *grace period*.
 
 use std::time::Duration;
 
@@ -15,9 +18,8 @@ use tribune_ordering::CollectOrdered as _;
 
 use crate::resources::unsupported;
 
-/// After a restart, an agent needs a moment to register and check its services again. So if the
-/// catalog shows no usable instance when an xDS client reconnects, the client keeps its old
-/// endpoints for up to this long.
+/// How long an xDS client that has reconnected keeps its old endpoints if the catalog shows no
+/// usable instance. A restarted agent needs a moment to register and check its services again.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -49,13 +51,8 @@ pub(crate) struct Pool {
     /// The service name that the certificates of these instances contain.
     pub service: String,
     pub selection: Selection,
-    /// The end of a grace period in which the xDS client is not told that this upstream has no
-    /// usable instance.
-    ///
-    /// A client that has just reconnected still has the endpoints from its previous connection, and
-    /// those may still work. The catalog can lack usable instances merely because their agents have
-    /// restarted, and have not registered or checked them yet. Sending an empty list at once would
-    /// make the client drop working endpoints.
+    /// The end of the grace period in which a reconnected xDS client is not told that this upstream
+    /// has no usable instance. An empty list would make it drop endpoints that may still work.
     doubtful_until: Option<Duration>,
 }
 
@@ -67,8 +64,8 @@ impl Inputs {
         }
     }
 
-    /// Applies an update from the agent, such as a new proxy configuration, certificate or list of
-    /// instances. Returns the new warnings that an operator should see.
+    /// Applies an update from the agent, such as a new plan, certificate or list of instances.
+    /// Returns the new warnings that an operator should see.
     pub fn take(&mut self, update: Update, now: Duration) -> Vec<String> {
         match update {
             Update::Plan(plan) => return self.replace_plan(plan),
@@ -83,9 +80,8 @@ impl Inputs {
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
-            // The proxy's service is not registered with the local agent. The agent sends
-            // `Unregistered` only while it has no configuration for the proxy. Without a
-            // configuration, nothing is sent to Envoy, so there is nothing to clean up.
+            // The agent reports an unregistered proxy only while it has no plan for that proxy.
+            // Nothing has been sent to Envoy then, so there is nothing to clean up.
             Update::Unregistered => {}
             Update::Instances(instances) => {
                 let pool = self.ensure_pool(&instances.source);
@@ -95,9 +91,8 @@ impl Inputs {
                 }
             }
             Update::Unavailable(source) => {
-                // The agent has failed to read the instances of the upstream `source`. If instances
-                // are known from an earlier read, keep using them. Otherwise, create an empty entry
-                // for the upstream, so that `Inputs::warnings` reports that it cannot be read.
+                // Keep the instances from an earlier read of this upstream. If there was none, the
+                // new empty pool makes `Inputs::warnings` report that the upstream cannot be read.
                 self.ensure_pool(&source);
             }
             Update::Problem(problem) => return vec![problem],
@@ -105,9 +100,8 @@ impl Inputs {
         Vec::new()
     }
 
-    /// Stores a new `plan` (the listeners, routes and upstreams that the agent has computed for the
-    /// proxy). Drops the certificates and instances that the new plan does not use. Returns the
-    /// warnings that the previous plan did not have.
+    /// Stores the proxy's new plan, and drops the certificates and instances that it does not use.
+    /// Returns the warnings that the previous plan did not have.
     fn replace_plan(&mut self, mut plan: Box<Plan>) -> Vec<String> {
         plan.warnings
             .extend(unsupported::warning(&plan, self.is_grpc));
@@ -119,9 +113,8 @@ impl Inputs {
                 .any(|target| target.source == pool.source)
         });
 
-        // Return only the warnings that the previous configuration did not have.
-        // `warnings_for_envoy` omits those that concern only Tribune's built-in proxy. Despite its
-        // name, it is also right for gRPC clients.
+        // `warnings_for_envoy` omits the warnings that concern only Tribune's built-in proxy, so it
+        // suits gRPC clients too.
         let old_warnings = self.plan.take().unwrap_or_default().warnings;
         let plan = self.plan.insert(plan);
         plan.warnings_for_envoy()
@@ -154,7 +147,7 @@ impl Inputs {
             .chain(empty_pools.map(Pool::warning_when_empty))
     }
 
-    /// Returns the version of the newest proxy configuration, or 0 if none has arrived yet.
+    /// Returns the version of the proxy's newest plan, or 0 if none has arrived yet.
     pub fn plan_version(&self) -> u64 {
         self.plan.as_ref().map_or(0, |plan| plan.version)
     }
@@ -164,18 +157,12 @@ impl Inputs {
         self.pools.iter().filter_map(Pool::deadline).min()
     }
 
-    /// Ends the grace periods that have run out, and returns true if there were any.
-    ///
-    /// An upstream service can seem to have no healthy instance just because the agents on its
-    /// nodes are restarting or unreachable. The xDS client then keeps its old endpoints for a grace
-    /// period. When that period ends, the endpoints are dropped.
+    /// Drops the old endpoints of each upstream that has had no healthy instance for a whole grace
+    /// period. Returns true if there was such an upstream.
     pub fn expire(&mut self, now: Duration) -> bool {
         let mut has_expired = false;
         for pool in &mut self.pools {
             if pool.deadline().is_some_and(|deadline| deadline <= now) {
-                // This upstream has had no healthy instance for a whole grace period, during which
-                // the xDS client kept its old endpoints. Replace those endpoints with an empty
-                // list.
                 let no_instances = Vec::new();
                 pool.selection = pool.selection.update(no_instances, now);
                 pool.doubtful_until = None;
@@ -205,8 +192,8 @@ impl Inputs {
         self.pools.iter().find(|pool| pool.source == *source)
     }
 
-    /// Returns the entry of `self.pools` that holds the instances of the upstream `source`, and
-    /// creates it if needed. The entry moves to the end, which affects only the order of warnings.
+    /// Returns the pool with the instances of the upstream `source`, and creates it if needed. The
+    /// pool moves to the end of the list, which affects only the order of warnings.
     fn ensure_pool(&mut self, source: &Source) -> &mut Pool {
         let pool = match self.pools.iter().position(|pool| pool.source == *source) {
             Some(at) => self.pools.swap_remove(at),
@@ -239,15 +226,11 @@ impl Pool {
         )
     }
 
-    /// When the catalog shows no healthy instance of an upstream, the xDS client may keep using the
-    /// endpoints that it already has for a grace period. Returns the end of that period.
+    /// Returns when the xDS client must drop its old endpoints of an upstream without healthy
+    /// instances. At most one of two grace periods is running:
     ///
-    /// There are two kinds of grace period, and at most one is running:
-    ///
-    /// - `doubtful_until`: the client may have endpoints from an earlier connection, and no usable
-    ///   instance has been seen on this one. The agents of the instances may just be restarting.
-    /// - `away_until`: there were usable instances, but their agents have become unreachable. The
-    ///   instances themselves may still work.
+    /// - `doubtful_until`: no usable instance has been seen since the client connected.
+    /// - `away_until`: there were usable instances, but their agents have become unreachable.
     fn deadline(&self) -> Option<Duration> {
         self.doubtful_until.or(self.selection.away_until())
     }
@@ -267,12 +250,9 @@ impl Pool {
                 .follow(&rows, &departed_nodes.into_iter().collect_set(), now);
         let may_be_restarting = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
         let has_no_usable_instance = selection.targets().next().is_none();
-        // An xDS client that has just reconnected still has its endpoints from before. If the first
-        // lists of instances contain no usable one, their agents may only be restarting. So let the
-        // client keep its old endpoints for up to `RESTART_TIME_MAX`.
-        //
-        // `is_doubtful` is true only during this initial phase. Afterwards, `Selection` knows the
-        // previous instances, and has its own grace period for restarting agents.
+        // Let a reconnected xDS client keep its old endpoints while the agents of the instances may
+        // be restarting. This applies only to the first lists of instances (`is_doubtful`).
+        // Afterwards, `Selection` knows the previous instances and has its own grace period.
         if self.is_doubtful() && may_be_restarting && has_no_usable_instance {
             self.doubtful_until.get_or_insert(now + RESTART_TIME_MAX);
         } else {

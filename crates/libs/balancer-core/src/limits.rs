@@ -8,6 +8,12 @@ use std::time::Duration;
 pub use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+const KIB: u32 = 1024;
+const MIB: u32 = 1024 * KIB;
+/// The largest flow-control window that HTTP/2 allows. Source: RFC 9113, section 6.9.1.
+const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
+const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
@@ -151,12 +157,6 @@ const COUNTS: [CountSetting; 6] = [
         valid: 65_535..=16 * MIB,
     },
 ];
-
-const KIB: u32 = 1024;
-const MIB: u32 = 1024 * KIB;
-/// The largest flow-control window that HTTP/2 allows. Source: RFC 9113, section 6.9.1.
-const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
-const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
 
 impl Default for Limits {
     fn default() -> Limits {

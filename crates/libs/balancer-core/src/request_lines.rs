@@ -2,10 +2,17 @@
 //! those characters in request targets that hyper rejects but other servers accept, such as the
 //! quotes of JSON in a query.
 //!
+//! `RequestLines::encode` cuts the bytes into *parts*: a line, or a piece of a line or of a body.
+//! Each part advances the `ParserState`, which tells whether the next part is in a request line.
+//!
 //! Invariant: bodies are never modified. Once it is unclear where a request ends, the rest of the
 //! connection passes through unchanged.
 
 use std::io::BufRead;
+
+/// The parser buffers this much of an incomplete line, which is enough for the headers that
+/// determine the length of a request.
+const LINE_BYTES_MAX: usize = 256;
 
 /// The part of a request that the next byte belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,15 +37,12 @@ enum ParserState {
 /// headers `Expect` and `Upgrade` are treated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reader {
-    /// The client is connected to a proxy, which forwards its requests to a service instance. Only
-    /// the instance can decide whether it wants a request's body, so hyper is kept from answering
-    /// `Expect: 100-continue` itself.
+    /// A proxy, which forwards requests to a service instance. Only the instance can decide whether
+    /// it wants a request's body, so hyper is kept from answering `Expect: 100-continue` itself.
     #[default]
     Proxy,
-    /// The client is connected to the agent's HTTP API. That API accepts characters such as `#` as
-    /// an ordinary part of a URL, but hyper does not. So `RequestLines` percent-encodes these too
-    /// before hyper parses the URL. An `Upgrade` header is ignored, because the API never switches
-    /// protocols.
+    /// The agent's HTTP API, for which further characters such as `#` are percent-encoded. An
+    /// `Upgrade` header is ignored, because the API never switches protocols.
     Api,
 }
 
@@ -47,12 +51,8 @@ pub enum Reader {
 #[derive(Debug, Default)]
 pub struct RequestLines {
     reader: Reader,
-    /// True if the client has just sent `Expect: 100-continue`, and `encode` must insert an empty
-    /// `Expect` header after it.
-    ///
-    /// hyper would otherwise send `100 Continue` on its own, although only the service instance
-    /// behind the proxy can decide whether it wants the body. hyper looks only at the last `Expect`
-    /// header, so the empty one prevents that.
+    /// True if the client has just sent `Expect: 100-continue`, and an empty `Expect` header must
+    /// be inserted after it. hyper looks only at the last one, and so sends no `100 Continue`.
     owes_empty_expect: bool,
     state: ParserState,
     /// The state that the parser enters at the end of the current request's headers. The default is
@@ -71,12 +71,8 @@ impl RequestLines {
         }
     }
 
-    /// Scans the next bytes from the client, and percent-encodes the characters in URLs that hyper
-    /// would reject, such as quotes. For a proxy, it also adds an empty `Expect` header where hyper
-    /// would otherwise send `100 Continue` by itself.
-    ///
-    /// Returns the changed bytes, which hyper should read instead of `bytes`. Returns `None` if
-    /// nothing had to change.
+    /// Scans the next bytes from the client. Returns the bytes that hyper should read instead, with
+    /// URLs percent-encoded and empty `Expect` headers added, or `None` if nothing had to change.
     pub fn encode(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         // The output stays `None` until the first change, and then starts as a copy of the bytes
         // before that change. So most requests are never copied.
@@ -103,9 +99,8 @@ impl RequestLines {
             self.advance(part);
             if self.owes_empty_expect {
                 self.owes_empty_expect = false;
-                // The client has sent `Expect: 100-continue`. Only the service instance behind the
-                // proxy can decide whether it wants the body, so hyper must not send `100 Continue`
-                // by itself. hyper looks only at the last `Expect` header, so add an empty one.
+                // Keep hyper from sending `100 Continue`: it looks only at the last `Expect`
+                // header.
                 let encoded = encoded.get_or_insert_with(|| copy_up_to(part_end));
                 encoded.extend(b"expect:\r\n");
             }
@@ -147,16 +142,16 @@ impl RequestLines {
                 ParserState::Chunk(remaining - length)
             }
             ParserState::Chunk(_) => ParserState::ChunkSize,
-            _ => self.after_line_part(part),
+            _ => self.state_after_line_part(part),
         };
     }
 
     /// Parses a line of an HTTP request, or a piece of a line, and returns the parser's next state.
     /// Pieces are buffered until the line feed arrives.
-    fn after_line_part(&mut self, part: &[u8]) -> ParserState {
+    fn state_after_line_part(&mut self, part: &[u8]) -> ParserState {
         let ends_line = part.ends_with(b"\n");
         if ends_line && self.partial_line.is_empty() {
-            return self.after_line(part);
+            return self.state_after_line(part);
         }
         let free_bytes = LINE_BYTES_MAX.saturating_sub(self.partial_line.len());
         self.partial_line.extend(part.iter().take(free_bytes));
@@ -164,12 +159,12 @@ impl RequestLines {
             return self.state;
         }
         let line = std::mem::take(&mut self.partial_line);
-        self.after_line(&line)
+        self.state_after_line(&line)
     }
 
     /// Parses one line of an HTTP request, and returns the parser's next state. If `line` does not
     /// end with a line feed, it was truncated to `LINE_BYTES_MAX`.
-    fn after_line(&mut self, line: &[u8]) -> ParserState {
+    fn state_after_line(&mut self, line: &[u8]) -> ParserState {
         let is_truncated = !line.ends_with(b"\n");
         let line = line.trim_ascii_end();
         match self.state {
@@ -190,8 +185,9 @@ impl RequestLines {
                 self.inspect_header(line, is_truncated);
                 ParserState::Headers
             }
+            // A truncated chunk size is complete only if an extension (`;`) begins after it.
             ParserState::ChunkSize if is_truncated && !line.contains(&b';') => ParserState::Unknown,
-            ParserState::ChunkSize => after_chunk_size(line),
+            ParserState::ChunkSize => state_after_chunk_size(line),
             ParserState::Trailers if line.is_empty() => ParserState::RequestLine,
             ParserState::Trailers => ParserState::Trailers,
             _ => ParserState::Unknown,
@@ -320,7 +316,7 @@ fn header_value<'a>(line: &'a [u8], name: &[u8], is_truncated: bool) -> Option<&
     })
 }
 
-fn after_chunk_size(line: &[u8]) -> ParserState {
+fn state_after_chunk_size(line: &[u8]) -> ParserState {
     let size = line.split(|byte| *byte == b';').next().unwrap_or_default();
     match parse_number(size.trim_ascii(), 16) {
         Some(0) => ParserState::Trailers,
@@ -339,8 +335,7 @@ fn parse_number(text: &[u8], radix: u32) -> Option<u64> {
     u64::from_str_radix(text, radix).ok()
 }
 
-/// Appends one byte of a URL to `encoded`, and percent-encodes it if necessary. Which bytes need
-/// encoding depends on `reader`, the kind of server that receives the request.
+/// Appends one byte of a URL to `encoded`, and percent-encodes it if `reader` needs that.
 fn push_encoded(byte: u8, reader: Reader, encoded: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     if reader.encodes(byte) {
@@ -352,10 +347,6 @@ fn push_encoded(byte: u8, reader: Reader, encoded: &mut Vec<u8>) {
         encoded.push(byte);
     }
 }
-
-/// The parser buffers this much of an incomplete line, which is enough for the headers that
-/// determine the length of a request.
-const LINE_BYTES_MAX: usize = 256;
 
 #[cfg(test)]
 mod tests {

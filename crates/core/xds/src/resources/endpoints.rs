@@ -11,7 +11,9 @@ use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
 
 use crate::inputs::Pool;
-use crate::messages::{Assignment, HealthStatus, address, count, message, split_address};
+use crate::messages::{
+    Assignment, EndpointGroup, HealthStatus, address, count, message, split_address,
+};
 
 /// Envoy's overprovisioning factor, in percent. With this value, a priority level keeps all traffic
 /// as long as one of 1,000 of its instances is healthy.
@@ -31,8 +33,7 @@ pub(super) struct Endpoints {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// True if the instance is reported to Envoy as degraded, so that Envoy avoids it as long as
-    /// any failover target has a healthy instance. Sidecars and gateways get this mark for
-    /// instances that may be down because their agents are unreachable.
+    /// any failover destination has a healthy instance.
     is_degraded: bool,
     /// True if the instance is not healthy in the catalog, but probably only because its agent is
     /// unreachable or restarting. When a service has no healthy instance left, such instances are
@@ -70,11 +71,9 @@ impl Endpoints {
     pub fn of_proxy(pool: Option<&Pool>) -> Endpoints {
         let no_zone = "";
         let mut endpoints = Endpoints::of_direct(pool.as_slice(), no_zone);
-        // If a service has no healthy instance left, the list consists of instances that may still
-        // work although their agents are unreachable (`is_agent_away`). Envoy should prefer a
-        // healthy failover destination to them. Each destination is a separate Envoy cluster, and a
-        // low priority would count only within one cluster. So mark the instances as degraded:
-        // Envoy uses degraded instances only after the healthy ones of all failover clusters.
+        // Mark instances with an unreachable agent as degraded, so that Envoy prefers a healthy
+        // failover destination. A low priority would count only within one Envoy cluster, and each
+        // destination is a separate cluster.
         //
         // Either all instances in the list get the mark or none does, so the list stays sorted.
         for (rank, _) in &mut endpoints.ranked {
@@ -133,47 +132,14 @@ impl Endpoints {
         Endpoints { ranked }
     }
 
-    /// Builds the endpoints resource. gRPC obeys the weights of localities but not those of
-    /// endpoints, so each distinct weight gets its own locality.
+    /// Builds the endpoints resource, with one priority level for each rank of instances.
     pub fn assignment(&self, cluster_name: &str) -> Assignment {
         let mut endpoints = Vec::new();
         let levels = self
             .ranked
             .chunk_by(|(rank, _), (next_rank, _)| rank == next_rank);
         for (priority, level) in (0_u32..).zip(levels) {
-            let mut localities = SortedMap::<_, Vec<_>>::new();
-            for (rank, instance) in level {
-                let weight = instance.weight.clamp(1, WEIGHT_MAX);
-                let health_status = if rank.is_degraded {
-                    HealthStatus::Degraded
-                } else {
-                    HealthStatus::Healthy
-                };
-                let endpoint = message!(Endpoint {
-                    address: address(&instance.address)
-                });
-                let locality = localities
-                    .entry((&instance.region, &instance.zone, weight))
-                    .or_default();
-                locality.push(message!(LbEndpoint {
-                    endpoint,
-                    health_status,
-                    load_balancing_weight: weight
-                }));
-            }
-            for ((region, zone, weight), lb_endpoints) in localities {
-                let total_weight = u64::from(weight) * lb_endpoints.len() as u64;
-                endpoints.push(message!(EndpointGroup {
-                    locality: message!(Locality {
-                        region,
-                        zone,
-                        sub_zone: format!("weight-{weight}")
-                    }),
-                    load_balancing_weight: count(total_weight),
-                    lb_endpoints,
-                    priority,
-                }));
-            }
+            add_localities(level, priority, &mut endpoints);
         }
         let policy = message!(AssignmentPolicy {
             overprovisioning_factor: OVERPROVISIONING
@@ -183,6 +149,46 @@ impl Endpoints {
             endpoints,
             policy
         })
+    }
+}
+
+/// Groups the instances of one priority level into localities, and appends these to `groups`.
+///
+/// gRPC obeys the weights of localities but not those of endpoints, so each distinct weight gets
+/// its own locality.
+fn add_localities(level: &[(Rank, Instance)], priority: u32, groups: &mut Vec<EndpointGroup>) {
+    let mut localities = SortedMap::<_, Vec<_>>::new();
+    for (rank, instance) in level {
+        let weight = instance.weight.clamp(1, WEIGHT_MAX);
+        let health_status = if rank.is_degraded {
+            HealthStatus::Degraded
+        } else {
+            HealthStatus::Healthy
+        };
+        let endpoint = message!(Endpoint {
+            address: address(&instance.address)
+        });
+        let locality = localities
+            .entry((&instance.region, &instance.zone, weight))
+            .or_default();
+        locality.push(message!(LbEndpoint {
+            endpoint,
+            health_status,
+            load_balancing_weight: weight
+        }));
+    }
+    for ((region, zone, weight), lb_endpoints) in localities {
+        let total_weight = u64::from(weight) * lb_endpoints.len() as u64;
+        groups.push(message!(EndpointGroup {
+            locality: message!(Locality {
+                region,
+                zone,
+                sub_zone: format!("weight-{weight}")
+            }),
+            load_balancing_weight: count(total_weight),
+            lb_endpoints,
+            priority,
+        }));
     }
 }
 

@@ -44,6 +44,7 @@ pub(super) struct Listeners<'a> {
 }
 
 impl Listeners<'_> {
+    /// Adds a listener to `snapshot`, together with its route tables and clusters.
     pub fn add(&self, planned: &Listener, snapshot: &mut Snapshot, add_split: AddSplit<'_>) {
         let name = format!("{}:{}", label(planned), planned.address);
         let mut listener = self.build(&name, planned, snapshot, add_split);
@@ -66,10 +67,7 @@ impl Listeners<'_> {
     }
 
     /// Builds the xDS resource of a listener, and adds the listener's route tables and clusters to
-    /// `snapshot`.
-    ///
-    /// A listener with an access log is built twice, to have a fallback without the log. The second
-    /// call adds the same route tables and clusters again, which leaves `snapshot` unchanged.
+    /// `snapshot`. A second call for the same listener leaves `snapshot` unchanged.
     fn build(
         &self,
         name: &str,
@@ -78,12 +76,11 @@ impl Listeners<'_> {
         add_split: AddSplit<'_>,
     ) -> Resource {
         let mut listener = self.without_filters(name, planned);
-        // Collects the Envoy clusters to which this listener forwards plain TCP connections. The
-        // listener is not sent to Envoy until Envoy has those clusters.
-        let mut clusters = Vec::new();
-        // An extra filter chain for connections from trusted proxies, whose `X-Forwarded-For`
-        // headers are believed. Only an ingress gateway's listener gets one. Such a listener has a
-        // single element in `planned.sites`, so the loop below sets this variable at most once.
+        // The listener is not sent until Envoy has the clusters to which it forwards TCP
+        // connections.
+        let mut tcp_clusters = Vec::new();
+        // Only an ingress gateway's listener gets an extra filter chain for trusted proxies. Such a
+        // listener has a single site, so the loop sets this variable at most once.
         let mut trusted_chain = None;
         for site in &planned.sites {
             let is_inbound = planned.role == Role::Inbound;
@@ -107,7 +104,7 @@ impl Listeners<'_> {
                     continue;
                 };
                 let filters = self.tcp_filters(planned, site, &cluster);
-                clusters.push(cluster);
+                tcp_clusters.push(cluster);
                 filters
             };
             listener
@@ -127,7 +124,7 @@ impl Listeners<'_> {
         }
         listener.default_filter_chain = self.default_chain(planned, &listener.filter_chains);
         Resource {
-            clusters,
+            clusters: tcp_clusters,
             ..listener.packed().into()
         }
     }
@@ -147,16 +144,11 @@ impl Listeners<'_> {
                 TrafficDirection::Inbound
             },
         });
-        if let Some(socket) = listener
-            .address
-            .as_mut()
-            .and_then(|address| address.socket_address.as_mut())
+        if let Some(address) = &mut listener.address
+            && let Some(socket) = &mut address.socket_address
         {
-            socket.ipv4_compat = self
-                .plan
-                .envoy
-                .addresses_for_both_families
-                .contains(&planned.address);
+            let dual_stack_addresses = &self.plan.envoy.addresses_for_both_families;
+            socket.ipv4_compat = dual_stack_addresses.contains(&planned.address);
         }
         if planned.role == Role::Upstream {
             // With `SO_REUSEPORT`, two sidecars could listen on the same upstream port. An
@@ -307,16 +299,13 @@ impl Listeners<'_> {
         if role != Role::Upstream {
             route::remove_claimed_identities(&mut table);
         }
-        // An ingress gateway takes requests from outside the mesh. If Envoy does not merge repeated
-        // slashes, a request for `//admin` does not match the route for `/admin`, although the
-        // application may treat both paths alike. In that case, add routes that refuse such
-        // requests.
+        // Unless Envoy merges repeated slashes, `//admin` does not match an ingress gateway's route
+        // for `/admin`, although the application may treat both paths alike. Refuse such requests.
         if role.is_ingress() && !self.merges_slashes() {
             route::refuse_hidden_routes(&mut table);
         }
-        // Envoy may reject the route table because of a regular expression in an intention. Prepare
-        // a second table to send in that case. In it, every intention that uses a regular
-        // expression denies all requests.
+        // Envoy may reject the route table because of a regular expression in an intention. In the
+        // fallback table, every intention that uses one denies all requests.
         let fallback = rbac::without_expressions(site)
             .map(|safe| self.with_intentions(&table, role, &safe).into());
         Resource {
@@ -326,11 +315,8 @@ impl Listeners<'_> {
         }
     }
 
-    /// Encodes a copy of `table` as an xDS resource.
-    ///
-    /// An inbound listener forwards requests to the service behind the proxy, which `site`
-    /// describes. For such a listener, the copy also gets that service's intentions as RBAC rules,
-    /// and the idle timeout from the proxy setting `local_idle_timeout_ms`.
+    /// Encodes a copy of a route table as an xDS resource. For an inbound listener, the copy also
+    /// gets the service's intentions as RBAC rules, and the proxy's `local_idle_timeout_ms`.
     fn with_intentions(&self, table: &messages::RouteTable, role: Role, site: &Site) -> Resource {
         let mut table = table.clone();
         if role == Role::Inbound {
@@ -477,12 +463,10 @@ fn filter(name: &str, typed_config: Any) -> Filter {
     })
 }
 
-/// Returns true if the listener belongs to a terminating gateway.
+/// Returns true if the listener belongs to a terminating gateway, or has no services at all.
 ///
 /// The listener's role does not show this, because it is `Inbound` for sidecars too. But a
-/// terminating gateway tells its services apart by SNI, so each of them has a `server_name`. The
-/// result is also true for a listener with no services at all, as on a gateway to which no service
-/// is linked yet.
+/// terminating gateway tells its services apart by SNI, so each of them has a `server_name`.
 fn is_terminating(listener: &Listener) -> bool {
     listener
         .sites
@@ -490,12 +474,8 @@ fn is_terminating(listener: &Listener) -> bool {
         .all(|site| !site.server_name.is_empty())
 }
 
-/// Returns name prefixes that select the old listeners which Envoy should remove if they are
-/// missing from `plan`.
-///
-/// Sometimes the agent can compute only a part of a proxy's configuration (`plan`). A listener that
-/// is missing from `plan` may then still be wanted. So a missing listener is removed only if its
-/// name starts with one of the returned prefixes.
+/// Returns the name prefixes of the old listeners that Envoy should remove if a partial plan lacks
+/// them. Other listeners that are missing from such a plan may still be wanted.
 ///
 /// The prefix of inbound listeners is always included. Otherwise, an inbound listener could stay
 /// open on an old port, and would never receive new intentions that deny a caller.
@@ -503,22 +483,24 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // The proxy was deregistered, so it must stop accepting incoming calls. Envoy closes the
-        // old listeners whose names start with one of `prefixes`, so add one more prefix:
-        //
-        // - A proxy with a service identity closes the listeners for its exposed HTTP paths, but
-        //   keeps those for its upstreams. A sidecar always has an identity. A terminating gateway
-        //   has one if a service is linked to it, and `labels` already covers all its listeners.
-        // - A proxy without an identity closes all listeners. The empty prefix matches every name.
-        //   This includes ingress gateways, whose partial configuration is always empty. They get
-        //   one only after their token is revoked. A shortage of memory ends their stream instead.
-        prefixes.push(if plan.identities.is_empty() {
-            String::new()
-        } else {
-            EXPOSED.to_owned()
-        });
+        prefixes.push(prefix_to_close_when_draining(plan));
     }
     prefixes
+}
+
+/// Returns the name prefix of the further listeners that a deregistered proxy closes, so that it
+/// stops accepting incoming calls.
+///
+/// A proxy with a service identity, such as a sidecar, closes the listeners for its exposed HTTP
+/// paths, but keeps those for its upstreams. A proxy without one closes all listeners. That
+/// includes an ingress gateway, whose partial plan is empty.
+fn prefix_to_close_when_draining(plan: &Plan) -> String {
+    if plan.identities.is_empty() {
+        // The empty prefix matches the name of every listener.
+        String::new()
+    } else {
+        EXPOSED.to_owned()
+    }
 }
 
 /// Returns the part of a listener's name that precedes its address.

@@ -11,7 +11,7 @@ use super::lifetime::Lifetimes;
 use super::listener::{self, Listeners};
 use super::{access_log, cluster, tls};
 use crate::inputs::{Inputs, Pool};
-use crate::messages::{Cluster, split_address};
+use crate::messages::{Cluster, TransportSocket, split_address};
 use crate::snapshot::{Resource, ResourceType, Snapshot};
 
 /// Builds all xDS resources for a sidecar or gateway. The result is empty and marked as loading
@@ -21,12 +21,9 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
         return Snapshot::loading();
     };
     let mut snapshot = Snapshot::default();
-    // The agent may have computed only a part of the proxy's configuration, such as the inbound
-    // listeners. Envoy must then keep the other resources that it already has.
-    //
-    // But Envoy must still close the listeners that are known to be obsolete, such as an inbound
-    // listener on an old port. `replaced_by` returns the name prefixes of the listeners for which
-    // `plan` is complete. Envoy is told to remove a listener with such a prefix if `plan` lacks it.
+    // If the agent has computed only a part of the proxy's plan, Envoy keeps the other resources
+    // that it has. But it must still close the listeners that are known to be obsolete, such as an
+    // inbound listener on an old port.
     if plan.is_partial {
         snapshot.is_partial = true;
         snapshot.listener_prefixes = listener::replaced_by(plan);
@@ -62,8 +59,7 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
     snapshot
 }
 
-/// Builds the Envoy clusters for one proxy. `plan` is the configuration that the agent has computed
-/// for that proxy.
+/// Builds the Envoy clusters for one proxy.
 struct Clusters<'a> {
     inputs: &'a Inputs,
     plan: &'a Plan,
@@ -96,13 +92,10 @@ impl Clusters<'_> {
         }))
     }
 
-    /// Returns the name that Consul gives to the Envoy cluster for `target`, a destination to which
-    /// the proxy forwards traffic.
+    /// Returns the name that Consul gives to the Envoy cluster for `target`.
     ///
-    /// For a service in the mesh or behind a terminating gateway, the name has two parts: an SNI
-    /// name, and then the trust domain. A service in the mesh uses the SNI name
-    /// `target.server_name`. A service behind a terminating gateway uses `site_server_name`, which
-    /// is the SNI name that the gateway's callers send.
+    /// For a service, that is an SNI name followed by the trust domain. A service behind a
+    /// terminating gateway uses `site_server_name`, the SNI name that the gateway's callers send.
     fn cluster_name(&self, target: &Target, listener: &Listener, site_server_name: &str) -> String {
         let domain = self.trust_domain;
         let source = &target.source;
@@ -132,25 +125,12 @@ impl Clusters<'_> {
         } else {
             Endpoints::of_proxy(pool)
         };
-        // Use mutual TLS if the target is in the mesh and the proxy has a certificate to present.
-        // The proxy gets a certificate for each service in `plan.identities`, and uses the first.
-        // Otherwise, use ordinary TLS if a CA file is configured for the target, and no TLS if not.
-        let transport_socket = match (target.source.kind, self.plan.identities.first()) {
-            (SourceKind::Mesh | SourceKind::PreparedQuery, Some(caller)) => {
-                let service = pool.map_or(&target.source.name, |pool| &pool.service);
-                Some(tls::to_mesh(target, caller, service, self.trust_domain))
-            }
-            _ => tls::to_outside(target),
-        };
-        // We may not know the destination's instances yet, because the list is still loading or
-        // their agents are restarting. The Envoy cluster and its endpoints are then built without
-        // instances, and marked as placeholders. A newly started Envoy gets the placeholders, so
-        // that it can finish starting. An Envoy that has reconnected does not, and keeps the
-        // working versions that it already has.
+        let transport_socket = self.tls_settings(target, pool);
+        // While the target's instances are unknown, its cluster and endpoints are placeholders. A
+        // newly started Envoy gets them, so that it can finish starting. An Envoy that has
+        // reconnected keeps the working versions that it already has.
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
-        // Limit how long Envoy reuses a TLS connection for new requests, so that the connection
-        // does not outlive the certificate with which it was opened. Connections without TLS need
-        // no limit.
+        // A TLS connection must not outlive the certificate with which it was opened.
         let reuse_time = transport_socket
             .is_some()
             .then(|| self.lifetimes.for_new_requests());
@@ -166,10 +146,8 @@ impl Clusters<'_> {
                 ..plain
             };
             tls::verify_host_names(&mut cluster, target);
-            // This Envoy cluster may lead outside the mesh: to a sidecar's local application, or to
-            // an external service behind a terminating gateway. Traffic to those has passed through
-            // the proxy's inbound listener, which already enforces `MaxInboundConnections`. So
-            // disable Envoy's default circuit breakers, which would add a second limit.
+            // Traffic that leaves the mesh has passed the proxy's inbound listener, which enforces
+            // `MaxInboundConnections`. Envoy's default circuit breakers would add a second limit.
             if is_outside_mesh {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }
@@ -178,10 +156,9 @@ impl Clusters<'_> {
                 ..cluster.into()
             }
         });
-        // A cluster that lists host names inline needs no separate endpoints resource, but add one
-        // anyway. An earlier version of the cluster may have used such a resource, and Envoy may
-        // have requested it. Envoy accepts no further cluster updates until that request is
-        // answered.
+        // Add an endpoints resource even if the cluster lists host names inline. Envoy may have
+        // requested one for an earlier version of the cluster, and accepts no further cluster
+        // updates until that request is answered.
         if pool.is_some() {
             endpoints.drop_host_names();
             snapshot.add(
@@ -194,15 +171,28 @@ impl Clusters<'_> {
         }
         name
     }
+
+    /// Returns the TLS settings for connections to `target`, or `None` for plain connections.
+    ///
+    /// A target in the mesh gets mutual TLS if the proxy has a service identity, and the proxy then
+    /// presents the certificate of its first one. Otherwise, TLS needs a CA file for the target.
+    fn tls_settings(&self, target: &Target, pool: Option<&Pool>) -> Option<TransportSocket> {
+        match (target.source.kind, self.plan.identities.first()) {
+            (SourceKind::Mesh | SourceKind::PreparedQuery, Some(caller)) => {
+                let service = pool.map_or(&target.source.name, |pool| &pool.service);
+                Some(tls::to_mesh(target, caller, service, self.trust_domain))
+            }
+            _ => tls::to_outside(target),
+        }
+    }
 }
 
 /// Returns the name of a failover's aggregate cluster. Envoy drains the connections of a TCP
 /// listener whose cluster name changes. So the name depends neither on the order of the members,
 /// which changes with their health, nor on any other listener.
 fn failover_name(listener: &Listener, members: &[String]) -> Option<String> {
-    // The listener's address becomes part of the cluster's name, which Envoy puts into the names of
-    // metrics. Envoy separates the parts of a metric's name with dots, so the address must not
-    // contain any.
+    // Envoy puts the cluster's name into the names of metrics, whose parts are separated by dots.
+    // So the listener's address must not contain any.
     let address = listener
         .address
         .replace(|character: char| !character.is_ascii_alphanumeric(), "_");

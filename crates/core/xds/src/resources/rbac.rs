@@ -21,12 +21,11 @@ use super::spellings::{
 use super::{matchers, tls};
 use crate::messages::{Permission, Principal, Principals, Rbac, StringMatcher, message};
 
-/// The longest list of allow and deny rules that is translated for Envoy in one piece. Consecutive
-/// permissions of an intention that have the same action count as one rule (a `Run`).
+/// The longest list of allowing and denying permissions that is translated for Envoy in one piece.
+/// Consecutive permissions with the same action count as one (a `Run`).
 ///
-/// In Envoy's form, each allow rule must repeat all deny rules before it, so the output grows
-/// quadratically. A longer list is therefore split into halves, which are translated separately.
-/// Intentions that people write by hand normally stay below this limit.
+/// In Envoy's form, each allowing run must repeat all denying runs before it, so the output grows
+/// quadratically. A longer list is therefore split into halves.
 const FLAT_RUNS_MAX: usize = 16;
 
 /// Translates the intentions of one service into Envoy RBAC policies. Envoy allows a call only if
@@ -111,8 +110,6 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
         .iter()
         .map(entry::Permission::condition)
         .collect();
-    // An intention's `Permissions` are conditions on HTTP requests. They are unusable if the
-    // service speaks another protocol, or if a condition is invalid.
     let has_unusable_condition = conditions
         .iter()
         .any(|condition| !is_http || RequestMatch::check(condition).is_err());
@@ -126,9 +123,8 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
         .map(Run::of)
         .collect();
     if rule.allows {
-        // `rule.allows` means that this intention allows the requests that match none of its HTTP
-        // permissions. The first matching entry of `runs` wins, so express that with a last entry
-        // that allows every request.
+        // The intention allows the requests that match none of its HTTP permissions. The first
+        // matching run wins, so end with a run that allows every request.
         runs.push(Run::Allow(None));
     }
     let alternatives = allowed(&runs, guards);
@@ -149,9 +145,7 @@ fn path_guards(
     conditions: &[RequestCondition],
 ) -> Vec<Principal> {
     let mut guards = Vec::new();
-    // Check whether any of the intention's permissions restricts the request path. A permission
-    // that says nothing about the path has the test `TextTest::Present`, which every request
-    // passes.
+    // A permission that says nothing about the request path has the test `TextTest::Present`.
     let tests_path = conditions
         .iter()
         .any(|condition| condition.path.test != TextTest::Present);
@@ -159,8 +153,8 @@ fn path_guards(
         // Refuse `.` and `..` segments that Envoy has not resolved, as in `/public/..;/admin`.
         guards.push(not(path(hidden_dots())));
     }
-    // A deny rule on the `:path` header matches only the exact spelling, so a caller could bypass
-    // it with `//admin` instead of `/admin`. If there is such a rule, refuse all paths with a
+    // A denial by the `:path` header matches only the exact spelling, so a caller could bypass
+    // it with `//admin` instead of `/admin`. If there is such a test, refuse all paths with a
     // double slash.
     let denies_by_path_header = permissions
         .iter()
@@ -195,32 +189,15 @@ impl Run {
     }
 }
 
-/// Translates an ordered list of allow and deny rules (`runs`), in which the first matching rule
-/// wins, into Envoy matchers. A request is allowed if it satisfies any one of the returned
-/// matchers. `required` holds extra conditions that every allowed request must meet.
+/// Translates ordered groups of permissions (`runs`), of which the first match wins, into Envoy
+/// matchers. A request is allowed if it satisfies any one of the returned matchers. `required`
+/// holds extra conditions that every allowed request must meet.
 ///
-/// For example, the rules "deny A, allow B, deny C, allow D" give the two matchers "not A and B"
-/// and "not A and not C and D".
+/// For example, the runs "deny A, allow B, deny C, allow D" give the two matchers "not A and B" and
+/// "not A and not C and D".
 fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
-    // `runs` is an ordered list of allow and deny rules, in which the first match wins. Envoy's
-    // matchers are unordered, so each allow rule must repeat all deny rules before it, and the
-    // output grows quadratically.
-    //
-    // A long list is therefore split in halves. A request is allowed if the first half allows it,
-    // or if the first half does not deny it and the second half allows it. The deny rules of the
-    // first half are then repeated only once for the whole second half.
     if runs.len() > FLAT_RUNS_MAX {
-        let (first, second) = runs.split_at(runs.len() / 2);
-        let mut second_half: Vec<Principal> = first
-            .iter()
-            .filter_map(|run| match run {
-                Run::Deny(matches) => Some(not(matches.clone())),
-                Run::Allow(_) => None,
-            })
-            .collect();
-        second_half.push(any(allowed(second, Vec::new())));
-        let mut alternatives = allowed(first, Vec::new());
-        alternatives.push(all(second_half));
+        let alternatives = allowed_by_halves(runs);
         if required.is_empty() {
             return alternatives;
         }
@@ -232,13 +209,31 @@ fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
         match run {
             Run::Deny(matches) => required.push(not(matches.clone())),
             Run::Allow(matches) => {
-                // This allow rule takes effect for a request that meets the rule's own condition
-                // (`matches`), and that no earlier deny rule has matched (`required`). `matches` is
-                // `None` for a rule without a condition, and then only `required` is tested.
-                alternatives.push(all([&required, matches.as_slice()].concat()))
+                let conditions = [&required, matches.as_slice()].concat();
+                alternatives.push(all(conditions));
             }
         }
     }
+    alternatives
+}
+
+/// Translates a long list of permissions in two halves, so that the denials of the first half are
+/// repeated only once for the whole second half.
+///
+/// A request is allowed if the first half allows it, or if the first half does not deny it and the
+/// second half allows it.
+fn allowed_by_halves(runs: &[Run]) -> Vec<Principal> {
+    let (first, second) = runs.split_at(runs.len() / 2);
+    let mut second_half: Vec<Principal> = first
+        .iter()
+        .filter_map(|run| match run {
+            Run::Deny(matches) => Some(not(matches.clone())),
+            Run::Allow(_) => None,
+        })
+        .collect();
+    second_half.push(any(allowed(second, Vec::new())));
+    let mut alternatives = allowed(first, Vec::new());
+    alternatives.push(all(second_half));
     alternatives
 }
 
@@ -275,8 +270,7 @@ fn request_matcher(condition: &RequestCondition, denies: bool) -> Principal {
 }
 
 /// Returns true if `test` is a regular expression that restricts how a path may end, such as
-/// `/[^/]+[.]css`. An intention that allows such paths needs an extra check, because a client could
-/// append `;.css` to a forbidden path.
+/// `/[^/]+[.]css`.
 ///
 /// An expression accepts any ending if its last part is `.*` or `.+`. That part may be inside an
 /// optional group or before an anchor, as in `/api(/.*)?$`, so trailing `$`, `)` and `?` are

@@ -132,13 +132,10 @@ pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
     }
 }
 
-/// Builds a route that keeps clients from bypassing `route` with extra slashes. For example,
-/// `//admin` does not match a route for `/admin`, but the application behind the proxy may treat
-/// both paths alike. The new route answers such requests with status 400.
+/// Builds a route that answers with status 400 if a request would bypass `route` with extra
+/// slashes. Returns `None` if `route` has the prefix `/`, which matches every path.
 ///
-/// Its pattern accepts any number of slashes, and so matches `/admin` too. Place it after `route`,
-/// so that `route` gets those requests first. Returns `None` if `route` has the prefix `/`, which
-/// matches every path.
+/// The new route also matches the path without extra slashes, so it must be placed after `route`.
 fn refusal_of_extra_slashes(route: &Route) -> Option<Route> {
     let condition = route
         .r#match
@@ -212,9 +209,8 @@ fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>
         .iter()
         .map(|target| &target.balancing.hash_policies)
         .find(|policies| !policies.is_empty());
-    // Check whether the route leads to the local application behind a sidecar, which is the only
-    // kind of target with `SourceKind::Address`. Such a route gets no retries, because there is no
-    // other instance to try.
+    // A route to the local application behind a sidecar gets no retries, because there is no other
+    // instance to try.
     let is_local_application = targets
         .iter()
         .all(|target| target.source.kind == SourceKind::Address);
@@ -288,9 +284,8 @@ fn hash_policy(policy: &entry::HashPolicy) -> HashPolicy {
                 path: cookie.path
             }));
         }
-        // This load-balancing hash policy names no header, query parameter or cookie to hash.
-        // Validation allows that only if the policy sets `SourceIP`, so hash the client's IP
-        // address.
+        // Validation allows a hash policy without a header, query parameter or cookie only if it
+        // sets `SourceIP`.
         None => built.connection_properties = Some(HashSource { source_ip: true }),
     }
     built

@@ -79,27 +79,23 @@ pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
 /// Intentions that deny a path use this. For example, the exact path `/a/b` then also matches
 /// `//a%2Fb` and `/a;v=1/b;v=2`.
 pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
-    // First express the matcher as a regular expression, so that the code below can add other
-    // spellings of the path to it, such as `%2F` for a slash. Only one of the fields `safe_regex`,
-    // `exact` and `prefix` is set. So if there is no regex, joining `exact` and `prefix` yields
-    // whichever of the two is set.
+    // Express the path matcher as a regular expression. Only one of `safe_regex`, `exact` and
+    // `prefix` is set, and the others are empty.
     let original = path
         .safe_regex
         .as_ref()
         .map_or(escape(&path.exact) + &escape(&path.prefix), |pattern| {
             pattern.regex.clone()
         });
-    // In a percent escape such as `%2F`, the two hex digits should match in both upper and lower
-    // case. The closure below is called for each character or character class of the pattern, from
-    // left to right. This variable counts how many hex digits are still expected after the last
-    // `%`.
-    let mut digits_left = 0_u8;
+    // Counts the hex digits that are still expected after a `%`. In a percent escape such as `%2F`,
+    // they should match in both upper and lower case.
+    let mut hex_digits_left = 0_u8;
     let pattern = rewritten(&original, &mut |atom| {
-        let is_hex_digit = digits_left > 0;
-        digits_left = if atom == "%" {
+        let is_hex_digit = hex_digits_left > 0;
+        hex_digits_left = if atom == "%" {
             2
         } else {
-            digits_left.saturating_sub(1)
+            hex_digits_left.saturating_sub(1)
         };
         match atom {
             "/" | r"\/" => format!("(?:(?:{PARAMETERS}{SLASH})+)"),
@@ -107,10 +103,8 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
             _ => with_escapes(atom),
         }
     });
-    // Envoy matches a regular expression against the whole request path, so the expression must
-    // also say what may follow `pattern`. If the matcher `path` tests for a prefix, anything may
-    // follow. Otherwise only path parameters such as `;v=1` may follow, because many applications
-    // ignore them.
+    // Envoy matches the whole request path, so a prefix needs a wildcard after it. Other paths may
+    // be followed only by parameters such as `;v=1`, which many applications ignore.
     let ending = if path.prefix.is_empty() {
         PARAMETERS
     } else {
@@ -122,10 +116,8 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
 /// Widens a header matcher so that it matches any one value of a repeated header. Envoy joins those
 /// values with commas before it matches them.
 pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
-    // This function makes the header test of a deny rule match each value of a repeated header, so
-    // that a caller cannot evade the rule by adding a second value. An inverted test denies the
-    // requests whose header does not match. Making it match more would deny fewer requests, so
-    // leave it as it is.
+    // An inverted test denies the requests whose header does not match. Making it match more would
+    // deny fewer requests, so leave it as it is.
     if header.invert_match {
         return header;
     }
@@ -133,14 +125,11 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
         return header;
     };
     let value = match &matcher.safe_regex {
-        // This regular expression becomes part of a longer one below, in which anchors such as `^`
-        // and `$` would prevent a match. `rewritten` removes the anchors, and `str::to_owned` makes
-        // it copy everything else unchanged.
+        // Only remove the anchors, such as `^` and `$`. They would prevent a match once this
+        // regular expression is part of a longer one.
         Some(pattern) => rewritten(&pattern.regex, &mut str::to_owned),
         None if !matcher.exact.is_empty() => escape(&matcher.exact),
-        // Envoy joins the values of a repeated header into one string. The other kinds of test are
-        // rewritten here, so that they can match a single value within that string. A test for a
-        // substring can do that already, so return it unchanged.
+        // A test for a substring already finds a single value among the joined header values.
         None if !matcher.contains.is_empty() => return header,
         None => format!(
             "{}{ANYTHING}{}",
@@ -155,8 +144,6 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
     } else {
         ""
     };
-    // If a header occurs several times, Envoy joins its values with commas. Build a pattern that
-    // matches if any one of those values matches `value`.
     let pattern = format!("(?:{ANYTHING},)?(?{flags}:{value})(?:,{ANYTHING})?");
     HeaderMatcher {
         string_match: Some(regex(pattern)),
@@ -206,9 +193,8 @@ fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
     text
 }
 
-/// Rewrites the regular expression `pattern` into `text` while visiting its syntax tree. Each
-/// character and character class is replaced by what `replace` returns for it. Anchors are removed,
-/// so that the result can become part of a longer expression.
+/// Copies the regular expression `pattern` into `text` while visiting its syntax tree. It replaces
+/// each character and character class, and removes anchors.
 struct Rewriter<'a> {
     pattern: &'a str,
     replace: &'a mut dyn FnMut(&str) -> String,

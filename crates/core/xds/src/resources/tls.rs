@@ -14,8 +14,8 @@ use tribune_mesh_model::stream::Certificate;
 
 use super::endpoints::is_ip;
 use crate::messages::{
-    Any, Cluster, CombinedValidation, CommonTls, LbEndpoint, SanType, Secret, SocketMatch,
-    StringMatcher, Struct, TlsProtocol, TransportSocket, ads, message, regex,
+    Any, Cluster, CombinedValidation, CommonTls, LbEndpoint, SanMatcher, SanType, Secret,
+    SocketMatch, StringMatcher, Struct, TlsProtocol, TransportSocket, ads, message, regex,
 };
 use crate::snapshot::{Resource, Snapshot};
 
@@ -56,17 +56,14 @@ pub(super) fn secrets(certificate: &Certificate) -> [Secret; 2] {
 /// secret. If Envoy cannot read the new file, it keeps using the previous one.
 pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let secrets = file_secrets(target, &str::to_owned);
-    // Envoy rejects a secret if it cannot read the secret's files, and the agent then sends the
-    // secret again later. But if Envoy receives the same bytes twice, it reports success without
-    // trying to read the files again. So prepare a second form of each secret for such retries,
-    // with `dir/./file` in place of `dir/file`.
+    // A secret is sent again if Envoy has rejected it for an unreadable file. But if Envoy gets the
+    // same bytes twice, it reports success without reading the files. So prepare a second form of
+    // each secret for such retries, with `dir/./file` in place of `dir/file`.
     let respelled_secrets = file_secrets(target, &with_dot_segment);
     for (secret, respelled_secret) in secrets.zip(respelled_secrets) {
         let mut resource = Resource::from(secret.packed());
-        // Attach a second form of the secret, with its paths written as `dir/./file`. Envoy skips
-        // reading the files if it receives the same bytes twice, so this form is sent when Envoy
-        // must read them again, as after a rejection. Both forms get the same version, so that
-        // Envoy counts as up to date with either one.
+        // Both forms of the secret get the same version, so that Envoy counts as up to date with
+        // either one.
         let respelled = Resource {
             version: resource.version.clone(),
             ..Resource::from(respelled_secret.packed())
@@ -76,9 +73,7 @@ pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     }
 }
 
-/// Returns `path` with `./` inserted before the file name, which names the same file. Envoy does
-/// not read a TLS secret's files again if it is sent identical bytes twice, so a retry uses this
-/// spelling to force a new read.
+/// Returns another spelling of the same file path, with `./` inserted before the file name.
 fn with_dot_segment(path: &str) -> String {
     match path.rsplit_once('/') {
         Some((directory, name)) => format!("{directory}/./{name}"),
@@ -87,10 +82,7 @@ fn with_dot_segment(path: &str) -> String {
 }
 
 /// Returns the secrets with which a terminating gateway connects to one service: first for the CA
-/// file, and then for the client certificate.
-///
-/// `spell_path` decides how file paths are written in the secrets. Writing `dir/./file` for
-/// `dir/file` makes Envoy treat a secret as changed, and read its files again.
+/// file, and then for the client certificate. `spell_path` decides how their paths are written.
 fn file_secrets(
     Target { files, source, .. }: &Target,
     spell_path: &dyn Fn(&str) -> String,
@@ -274,21 +266,9 @@ fn socket_with_files(target: &Target, expected_name: Option<&str>) -> TransportS
             sds_config: ads()
         })
     });
-    // Envoy loads each TLS file through an SDS resource, which it calls a secret. `secrets` yields
-    // the one for the CA file first, and then the one for the client certificate, if there is one.
+    // The secret for the CA file comes first, and then the one for the client certificate, if any.
     let ca_secret = secrets.next();
-    let mut matchers = Vec::new();
-    if let Some(exact) = expected_name {
-        let san_type = if is_ip(exact) {
-            SanType::IpAddress
-        } else {
-            SanType::Dns
-        };
-        matchers.push(message!(SanMatcher {
-            san_type,
-            matcher: message!(StringMatcher { exact })
-        }));
-    }
+    let matchers: Vec<_> = expected_name.into_iter().map(name_matcher).collect();
     let needs_tls13 = false;
     let mut context = base_context(needs_tls13);
     context.combined_validation_context = Some(message!(CombinedValidation {
@@ -300,6 +280,19 @@ fn socket_with_files(target: &Target, expected_name: Option<&str>) -> TransportS
     context.tls_certificate_sds_secret_configs.extend(secrets);
     let sni = expected_name.filter(|name| !is_ip(name));
     upstream_socket(context, sni.unwrap_or_default())
+}
+
+/// Matches a certificate that is issued for the host name or IP address `name`.
+fn name_matcher(name: &str) -> SanMatcher {
+    let san_type = if is_ip(name) {
+        SanType::IpAddress
+    } else {
+        SanType::Dns
+    };
+    message!(SanMatcher {
+        san_type,
+        matcher: message!(StringMatcher { exact: name })
+    })
 }
 
 /// Wraps the TLS settings of a cluster. Session resumption is off, so that each handshake verifies

@@ -58,16 +58,11 @@ pub enum Reaction {
     Rejected(ResourceType, String),
 }
 
-/// The new or changed xDS resources of one type that are ready to be sent to the client. A resource
-/// is not ready until the client has the Envoy clusters that it refers to.
+/// The new or changed xDS resources of one type that are ready to be sent to the client.
 struct DueResources {
     resources: Resources,
-    /// False if some resources are held back, because the client does not have the Envoy clusters
-    /// that they refer to.
-    ///
-    /// While this is false, the client is not told to remove old listeners or clusters, because
-    /// their replacements may be held back. A new client is not sent an empty first response
-    /// either, which would make it start without a configuration.
+    /// False if some resources are held back until the client has the Envoy clusters that they
+    /// refer to.
     is_all_sendable: bool,
 }
 
@@ -134,10 +129,9 @@ impl Session {
     /// acknowledged others.
     pub fn respond(&mut self, snapshot: &Snapshot, now: Duration) -> Vec<Response> {
         self.note_unused_clusters(snapshot, now);
-        // If the client rejected a TLS secret that has since been deleted, forget the rejection
-        // now. Otherwise the operator would keep seeing an error for the deleted secret until the
-        // client unsubscribes from it. That can take a while, because unused clusters still refer
-        // to the secret and are removed with a delay.
+        // Forget the rejections of deleted TLS secrets now. Otherwise the operator would keep
+        // seeing their errors until the unused clusters that refer to them are removed, which is
+        // delayed.
         if snapshot.is_whole()
             && let Some(secrets) = self.subscriptions.get_mut(&Secrets)
         {
@@ -298,32 +292,19 @@ impl Session {
             is_all_sendable,
         } = self.due(kind, subscription, snapshot);
 
-        // The first response on a stream removes no cluster. A client that has reconnected may
-        // still have old routes that use the cluster. Those routes cannot be replaced until the
-        // client subscribes to them again.
-        let may_remove_clusters = kind == Clusters
-            && snapshot.is_whole()
-            && is_all_sendable
-            && !is_first
-            && self.has_current_routes(snapshot);
-        let is_obsolete = |name: &String| match kind {
-            Clusters => {
-                may_remove_clusters && self.unused_clusters.get(name).is_some_and(|at| *at <= now)
-            }
-            // Both arms for listeners require `is_all_sendable`. It is false while a new listener
-            // is held back until Envoy has the clusters that the listener uses. The new listener
-            // may be the replacement for an old one, so no listener is removed until it has been
-            // sent.
-            Listeners if snapshot.is_partial => {
-                is_all_sendable && is_deleted_listener(name, snapshot)
-            }
-            Listeners => {
-                is_all_sendable && snapshot.is_whole() && !snapshot.of(kind).contains_key(name)
-            }
-            // Never tell the client to remove a resource of these types. The client unsubscribes
-            // from such a resource by itself once no listener or cluster refers to it.
-            Secrets | Endpoints | Routes => false,
-        };
+        // Remove nothing while resources are held back, because they may be the replacements.
+        let may_remove = is_all_sendable
+            && match kind {
+                // The first response removes no cluster. A client that has reconnected may still
+                // use it in old routes, which cannot be replaced until it subscribes to them again.
+                Clusters => snapshot.is_whole() && !is_first && self.has_current_routes(snapshot),
+                Listeners => true,
+                // The client unsubscribes from these by itself once no listener or cluster refers
+                // to them.
+                Secrets | Endpoints | Routes => false,
+            };
+        let is_obsolete =
+            |name: &String| may_remove && self.is_due_for_removal(kind, name, snapshot, now);
         let removed: Vec<_> = subscription
             .held
             .keys()
@@ -331,16 +312,15 @@ impl Session {
             .cloned()
             .collect();
 
-        // A new client waits for its first list of listeners and its first list of clusters before
-        // it starts. So send each of these even if it is empty.
+        // A new client waits for its first lists of listeners and clusters, so send these even if
+        // they are empty. But an empty list must not stand in for resources that are held back.
         let must_answer_first = is_first && is_all_sendable;
         let has_news = !resources.is_empty() || !removed.is_empty() || must_answer_first;
         // In the state-of-the-world protocol, a response would delete the resources that a partial
         // snapshot lacks.
         let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
-        // While the agent is still loading the client's configuration, `snapshot` is incomplete.
-        // Hold back the first response until it has loaded, so that the client does not start with
-        // an empty configuration.
+        // Hold back the first response while the snapshot is loading, so that the client does not
+        // start with an empty configuration.
         let is_too_early = is_first && snapshot.is_loading;
         if !has_news || would_delete || is_too_early {
             return None;
@@ -360,16 +340,7 @@ impl Session {
                 }
             }
         } else {
-            // The client accepts or rejects a response as a whole. So a resource that it has
-            // rejected before is sent in a response of its own, where a second rejection cannot
-            // affect other resources.
-            let mut rejected = resources.remove_if(|name, _| subscription.has_rejected(name));
-            if resources.is_empty()
-                && removed.is_empty()
-                && let Some((name, resource)) = rejected.next()
-            {
-                resources.insert(name, resource);
-            }
+            isolate_rejected(&mut resources, subscription, &removed);
         }
         // `respond` advances `last_nonce` when it records this response.
         let nonce = (self.last_nonce + 1).to_string();
@@ -379,6 +350,23 @@ impl Session {
             resources: resources.into_iter().collect(),
             removed,
         })
+    }
+
+    /// Returns true if the client's listener `name` has been deleted, or if its cluster `name` has
+    /// been unused for long enough.
+    fn is_due_for_removal(
+        &self,
+        kind: ResourceType,
+        name: &str,
+        snapshot: &Snapshot,
+        now: Duration,
+    ) -> bool {
+        match kind {
+            Clusters => self.unused_clusters.get(name).is_some_and(|at| *at <= now),
+            Listeners if snapshot.is_partial => is_deleted_listener(name, snapshot),
+            Listeners => snapshot.is_whole() && !snapshot.of(kind).contains_key(name),
+            Secrets | Endpoints | Routes => false,
+        }
     }
 
     /// Returns the resources of one type that the client lacks, and that can be sent now.
@@ -392,19 +380,14 @@ impl Session {
         // first state-of-the-world response cannot hold anything back, because a client that has
         // reconnected would delete every resource that the response omits.
         let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
-        // Routes are normally held back until the client has the clusters to which they lead. That
-        // cannot work for a gRPC client, because it requests a cluster only after it has seen the
-        // cluster's name in a route.
+        // A gRPC client's routes cannot wait for their clusters, because the client requests a
+        // cluster only after it has seen the cluster's name in a route.
         let is_grpc_route = kind == Routes && !self.wants_all(Clusters);
         let mut due = Resources::new();
         let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
-            // Some gRPC clients fail calls if their routes change to clusters that they have not
-            // loaded yet. Such a client is first sent a *preview*: its current routes, plus dummy
-            // routes that make it load the new clusters.
-            //
-            // A preview can be built only if this stream has already sent a version of the route
-            // table. `is_new` is true if it has not, and the real routes are then sent at once.
+            // A preview extends the client's current routes, so it can be built only if this stream
+            // has already sent a version of the route table.
             let is_new = subscription
                 .held
                 .get(name)
@@ -412,14 +395,10 @@ impl Session {
             let may_skip_preview = is_new || !self.needs_preview;
             let is_sent_ahead = is_grpc_route && may_skip_preview;
             if cannot_wait || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
-                // Normally `next_spelling` returns `resource` itself. For a TLS secret that is
-                // being sent again, it returns a copy whose file paths are written differently,
-                // which forces Envoy to read the files again.
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if is_grpc_route {
-                // The new routes use clusters that the gRPC client has not loaded, so calls would
-                // fail. First send its current routes again, with added dummy routes that make it
-                // load those clusters.
+                // Calls would fail on routes to clusters that the gRPC client has not loaded. First
+                // send a preview, whose dummy routes make it load those clusters.
                 if let Some(preview) = subscription.preview(name, resource) {
                     due.insert(name.clone(), preview);
                 }
@@ -447,10 +426,6 @@ impl Session {
 
     /// Returns what to send for a deleted resource to which the client still subscribes, or `None`
     /// if nothing needs to be sent.
-    ///
-    /// The route table of an inbound listener is replaced with an empty one, so that open
-    /// connections cannot go on using outdated intentions. Envoy waits for a response about
-    /// endpoints, so it gets the list that it was last sent, or an empty list if it was sent none.
     fn stand_in_for_deleted(
         &self,
         kind: ResourceType,
@@ -459,15 +434,13 @@ impl Session {
         snapshot: &Snapshot,
     ) -> Option<Arc<Resource>> {
         let empty = match (kind, held) {
-            // An inbound listener has been removed, but its open connections keep using its route
-            // table, which contains the intentions. The agent does not update that table any more,
-            // so a caller that is denied later could still make requests. Send an empty table,
-            // which routes no requests.
+            // The open connections of a removed inbound listener keep using its route table, whose
+            // intentions are not updated any more. Send an empty table, so that a caller that is
+            // denied later cannot make requests.
             (Routes, _) if name.ends_with(INBOUND) => message!(RouteTable { name }).packed(),
-            // The client still subscribes to endpoints that have been deleted, and must get a
-            // response: Envoy accepts no further cluster updates while a cluster is waiting for its
-            // endpoints. So repeat the list of endpoints that the client was last sent, which
-            // `held` records.
+            // Envoy accepts no further cluster updates while a cluster is waiting for its
+            // endpoints. So repeat the endpoints that it was last sent, or send an empty list if it
+            // had none.
             (Endpoints, Some(held)) => return held.resource.clone(),
             (Endpoints, None)
                 if self.wants_all(Clusters) && !snapshot.of(Clusters).contains_key(name) =>
@@ -498,22 +471,24 @@ impl Session {
             // sent.
             return true;
         };
-        let has_answered = |kind| {
-            self.held(kind, cluster)
-                .is_some_and(|held| held.status != Delivery::Sent)
-        };
-        let is_rejected = clusters.has_rejected(cluster);
         let Some(resource) = snapshot.of(Clusters).get(cluster) else {
-            // Another resource refers to this cluster, and is held back until this function returns
-            // true. But the client's configuration has no such cluster. While the agent is still
-            // loading the configuration, the cluster may yet appear, so keep waiting. After that,
-            // waiting would block the other resource forever, so return true as soon as the client
-            // has subscribed to the cluster.
+            // A cluster that the snapshot lacks may yet appear while the snapshot is loading. After
+            // that, waiting would block the resources that refer to it forever, so it is enough
+            // that the client has subscribed to the cluster.
             return !snapshot.is_loading && clusters.wants(cluster);
         };
 
+        let awaits_endpoints = resource.needs_endpoints
+            && !self.has_endpoints(cluster, snapshot)
+            && !clusters.has_rejected(cluster);
+        self.has_answered(Clusters, cluster) && !awaits_endpoints
+    }
+
+    /// Returns true if the client has accepted or rejected the real endpoints of a cluster. A
+    /// rejection counts too, so that a bad list does not block other resources forever.
+    fn has_endpoints(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         // If the cluster was briefly removed, the client may have been sent an empty endpoint list
-        // as a placeholder. The cluster is then not ready until the client has the real endpoints.
+        // as a placeholder. That counts only if the real list is the same, and so will not be sent.
         let placeholder = self
             .held(Endpoints, cluster)
             .and_then(|held| held.resource.as_ref())
@@ -522,16 +497,14 @@ impl Session {
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
-        // The client has loaded this cluster's endpoints once it has accepted or rejected a list of
-        // them. A rejection counts too, so that a bad list does not block other resources forever.
-        //
-        // An empty `placeholder` list does not count, because the real list is still to come. But
-        // if the real list is the same as the placeholder, it will never be sent, so there is
-        // nothing to wait for.
-        let has_endpoints = has_answered(Endpoints)
-            && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version));
-        let awaits_endpoints = resource.needs_endpoints && !has_endpoints && !is_rejected;
-        has_answered(Clusters) && !awaits_endpoints
+        self.has_answered(Endpoints, cluster)
+            && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version))
+    }
+
+    /// Returns true if the client has accepted or rejected the resource with this type and name.
+    fn has_answered(&self, kind: ResourceType, name: &str) -> bool {
+        self.held(kind, name)
+            .is_some_and(|held| held.status != Delivery::Sent)
     }
 
     /// Returns what the client was last sent under this type and name.
@@ -549,15 +522,27 @@ impl Session {
                         subscription.unanswered.is_none() && subscription.rejection.is_none();
                     is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
                 }
-                // The client has not subscribed to this resource type yet. It may have just
-                // reconnected, and still have old listeners or routes that use old clusters. So it
-                // normally does not count as having the current ones.
-                //
-                // The exception is a client that has no reason to subscribe, because `snapshot` has
-                // no resources of this type. A client requests routes only for its listeners, so a
-                // snapshot without listeners is such a case too.
+                // A client that has not subscribed to this type may have just reconnected, and
+                // still have old listeners or routes. It counts as current only if it has no reason
+                // to subscribe: the snapshot has no resources of this type, or no listeners for
+                // which it would request routes.
                 None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
             })
+    }
+}
+
+/// Takes the resources that the client has rejected before out of a response. If the response would
+/// otherwise be empty, one of them stays.
+///
+/// The client accepts or rejects a response as a whole. In a response of its own, a second
+/// rejection of a resource cannot affect others.
+fn isolate_rejected(resources: &mut Resources, subscription: &Subscription, removed: &[String]) {
+    let mut rejected = resources.remove_if(|name, _| subscription.has_rejected(name));
+    if resources.is_empty()
+        && removed.is_empty()
+        && let Some((name, resource)) = rejected.next()
+    {
+        resources.insert(name, resource);
     }
 }
 
@@ -570,9 +555,8 @@ fn mark_for_resending(subscription: &mut Subscription, names: &BTreeSet<String>)
     }
 }
 
-/// Returns true if the listener `name` has been deleted. `snapshot` is an incomplete configuration,
-/// so a missing listener is not always a deleted one. It counts as deleted only if its name starts
-/// with one of `snapshot.listener_prefixes`, for which the snapshot is complete.
+/// Returns true if a partial snapshot shows that the listener `name` has been deleted. Such a
+/// snapshot is complete only for the names that start with one of its `listener_prefixes`.
 fn is_deleted_listener(name: &str, snapshot: &Snapshot) -> bool {
     let is_covered = snapshot
         .listener_prefixes

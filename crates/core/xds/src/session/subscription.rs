@@ -93,10 +93,8 @@ impl Subscription {
             ..
         } = request;
         match protocol {
-            // The request lists no resource names, which has two meanings in xDS. If the client's
-            // first request listed none either, the client wants all resources, and `self.names`
-            // keeps its `WILDCARD`. If the client has listed names before, it is unsubscribing from
-            // all of them.
+            // An empty list of names means all resources if the client's first request was empty
+            // too, so the wildcard stays. Otherwise it unsubscribes from all names.
             Protocol::StateOfTheWorld if subscribe.is_empty() => {
                 self.names.retain(|name| name == WILDCARD)
             }
@@ -118,13 +116,12 @@ impl Subscription {
     }
 
     /// Records that the client has accepted the last response, or has rejected it with the error
-    /// message `rejection`. `is_whole` is true if the protocol requires each response to list all
-    /// resources.
-    pub fn settle(&mut self, rejection: Option<&String>, is_whole: bool) {
+    /// message `rejection`. `lists_all` is true if each response must list all resources.
+    pub fn settle(&mut self, rejection: Option<&String>, lists_all: bool) {
         let removed_names = std::mem::take(&mut self.removing);
         match rejection {
             None => self.note_acceptance(),
-            Some(reason) => self.note_rejection(reason, removed_names, is_whole),
+            Some(reason) => self.note_rejection(reason, removed_names, lists_all),
         }
         self.forget_old_rejection();
     }
@@ -136,13 +133,10 @@ impl Subscription {
                 continue;
             }
             held.status = Delivery::Accepted;
-            // An ACK does not prove that Envoy has loaded a TLS secret from its files. If Envoy has
-            // rejected the same bytes before, perhaps on an earlier stream, it acknowledges them
-            // without reading the files.
-            //
-            // To force a real check, send such a secret again, as the copy in `respelled`, whose
-            // file paths are written differently. This happens only once, because `respelled` is
-            // `None` in the copy.
+            // An ACK does not prove that Envoy has read a TLS secret's files: it skips them if it
+            // has rejected the same bytes before, perhaps on an earlier stream. So send such a
+            // secret again with its paths respelled. This happens only once, because the respelled
+            // copy has no `respelled` of its own.
             let is_unproven = held
                 .resource
                 .as_ref()
@@ -153,14 +147,12 @@ impl Subscription {
         }
     }
 
-    /// Marks the resources of the last response as rejected by the client. `removed_names` are the
-    /// resources that the response told the client to remove.
+    /// Marks the resources of the last response as rejected by the client, and schedules a retry.
+    /// `removed_names` are the resources that the response told the client to remove.
     ///
-    /// This also schedules a retry, unless every response must list all resources (`is_whole`).
-    /// Several rejected resources are sent again one at a time, to find the faulty one. For a
-    /// single rejected resource, its `Resource::fallback` is sent if it has one, such as a listener
-    /// without its access log.
-    fn note_rejection(&mut self, reason: &str, removed_names: Vec<String>, is_whole: bool) {
+    /// A retry sends single resources, so there is none if each response must list all
+    /// (`lists_all`).
+    fn note_rejection(&mut self, reason: &str, removed_names: Vec<String>, lists_all: bool) {
         let sent: Vec<_> = self
             .held
             .iter_mut()
@@ -168,27 +160,20 @@ impl Subscription {
             .collect();
         let sent_count = sent.len();
         if sent_count == 0 {
-            // The rejected response contained no resources, so there is nothing to mark as
-            // rejected. It may have told the client to remove some, but do not put those back into
-            // `self.held`. Otherwise the same removals would be sent, and rejected, again and
-            // again.
+            // The rejected response may have contained only removals. Do not undo those, or they
+            // would be sent, and rejected, again and again.
             return;
         }
         self.rejection = Some(reason.to_owned());
 
-        // To find out which resource the client objects to, we send the rejected resources again
-        // one at a time. That is impossible if the protocol requires every response to list all
-        // resources (`is_whole`).
-        let can_send_singly = !is_whole;
         for (name, held) in sent {
             held.status = Delivery::Rejected;
-            if !can_send_singly {
+            if lists_all {
                 continue;
             }
             if sent_count > 1 {
-                // The client has rejected a response with several resources, and does not say which
-                // one was at fault. Send each resource again in a response of its own, so that the
-                // client can accept the valid ones.
+                // The client does not say which of the resources was at fault. Send each one again
+                // in a response of its own, so that the client can accept the valid ones.
                 held.send_again();
             } else {
                 let simpler = held
@@ -199,7 +184,7 @@ impl Subscription {
             }
         }
 
-        if can_send_singly {
+        if !lists_all {
             // The client has rejected the whole response, so it still has the resources that the
             // response told it to remove.
             for name in removed_names {
@@ -217,6 +202,7 @@ impl Subscription {
         self.forget_old_rejection();
     }
 
+    /// Clears the error message of the last rejection once the client has accepted all resources.
     fn forget_old_rejection(&mut self) {
         if self
             .held
@@ -246,8 +232,6 @@ impl Subscription {
                 // loaded yet.
                 Some(Held { resource: None, .. }) if resource.is_placeholder => false,
                 Some(held) => held.version != resource.version,
-                // This resource has not been sent to the client yet. Send it only if the client has
-                // subscribed to its name.
                 None => self.wants(name),
             })
     }

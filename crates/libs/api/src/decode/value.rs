@@ -19,6 +19,10 @@ use crate::schema::is_same_field;
 /// Types that always ignore unknown fields: clients send more than Consul documents.
 const LENIENT_TYPES: [&str; 2] = ["HealthCheckDefinition", "EnvoyExtension"];
 
+/// Limits the memory of a decoded list, not counting what its elements allocate. The size of the
+/// body does not bound it: `{}` takes two bytes as JSON, but about a thousand as a check.
+const LIST_BYTES_MAX: usize = 32 << 20;
+
 /// A parsed JSON value that is about to be decoded, and its path in the body.
 pub(super) struct GoValue<'p> {
     pub value: Value,
@@ -356,10 +360,6 @@ struct Items<'p> {
     /// The path of the list.
     within: &'p ValuePath<'p>,
 }
-
-/// Limits the memory of a decoded list, not counting what its elements allocate. The size of the
-/// body does not bound it: `{}` takes two bytes as JSON, but about a thousand as a check.
-const LIST_BYTES_MAX: usize = 32 << 20;
 
 impl<'p> Items<'p> {
     /// Returns the next element. `item_bytes` is the memory that one decoded element takes.

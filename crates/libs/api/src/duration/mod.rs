@@ -10,6 +10,16 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+// The lengths of the units, in nanoseconds.
+const MICROSECOND: u64 = 1_000;
+const MILLISECOND: u64 = 1_000 * MICROSECOND;
+const SECOND: u64 = 1_000 * MILLISECOND;
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+
+/// The largest magnitude of a duration in nanoseconds, which is the magnitude of `i64::MIN`.
+const MAGNITUDE_MAX: u64 = 1 << 63;
+
 /// A signed span of nanoseconds, as Go's `time.Duration`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GoDuration(pub i64);
@@ -239,12 +249,3 @@ fn go_quote(text: &str) -> String {
     quoted.push('"');
     quoted
 }
-
-const MICROSECOND: u64 = 1_000;
-const MILLISECOND: u64 = 1_000 * MICROSECOND;
-const SECOND: u64 = 1_000 * MILLISECOND;
-const MINUTE: u64 = 60 * SECOND;
-const HOUR: u64 = 60 * MINUTE;
-
-/// The largest magnitude of a duration in nanoseconds, which is the magnitude of `i64::MIN`.
-const MAGNITUDE_MAX: u64 = 1 << 63;

@@ -78,22 +78,18 @@ impl Schema {
 /// were requested, and the `Schema` is built from those records.
 #[derive(Clone, Copy)]
 struct TypeRecorder<'w> {
-    /// The cell in which this deserializer records the type of the value that is being
-    /// deserialized. For example, a call to `deserialize_string` records that the value is a
-    /// string.
+    /// Receives the type of the value that is being deserialized, such as string or list.
     found: &'w Cell<Type>,
     /// The fields of each struct that has been met so far, by the struct's name.
     objects: &'w RefCell<BTreeMap<&'static str, Vec<Field>>>,
 }
 
-/// One field of a struct whose schema is being recorded. serde has already listed the field's name
-/// and aliases. The field's type is not known until the struct's `Deserialize` implementation asks
-/// for its value.
+/// A field of a struct whose schema is being recorded. The field's type is not known until the
+/// struct's `Deserialize` implementation asks for its value.
 struct OpenField {
     /// The field's name and aliases.
     names: Vec<&'static str>,
-    /// Receives this field's type, such as string or list, when serde tries to deserialize the
-    /// field.
+    /// Receives the field's type when serde deserializes the field.
     found: Cell<Type>,
 }
 
@@ -103,7 +99,11 @@ struct OpenField {
 impl<'w> TypeRecorder<'w> {
     /// Starts to record a struct, and returns the fields to visit. Returns `None` if the struct was
     /// seen before, which ends the recursion for a struct that contains itself.
-    fn enter(self, name: &'static str, names: &'static [&'static str]) -> Option<Vec<OpenField>> {
+    fn open_struct(
+        self,
+        name: &'static str,
+        names: &'static [&'static str],
+    ) -> Option<Vec<OpenField>> {
         self.found.set(Type::Object(name));
         if self.objects.borrow().contains_key(name) {
             return None;
@@ -119,10 +119,9 @@ impl<'w> TypeRecorder<'w> {
         Some(fields)
     }
 
-    /// Returns a fake map with one entry for each of `fields`, in order to discover the type of
-    /// each field. When serde deserializes an entry's value, it asks for a certain type, such as a
-    /// string. That type is stored in the field's `found` cell.
-    fn values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
+    /// Returns a fake map with one entry for each of `fields`. When serde deserializes an entry's
+    /// value, the type that it asks for is stored in the field's `found` cell.
+    fn dummy_values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
         MapDeserializer::new(fields.iter().map(move |OpenField { names, found }| {
             let name = names.first().copied().unwrap_or_default();
             (name, TypeRecorder { found, ..self })
@@ -130,7 +129,7 @@ impl<'w> TypeRecorder<'w> {
     }
 
     /// Stores the fields of a struct once all of them have been visited.
-    fn leave(self, name: &'static str, fields: Option<Vec<OpenField>>) {
+    fn close_struct(self, name: &'static str, fields: Option<Vec<OpenField>>) {
         let Some(fields) = fields else { return };
         let fields = fields
             .into_iter()
@@ -241,13 +240,10 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        // Find out the types of this struct's fields. `enter` creates a list of the fields, with
-        // the types still unknown. The visitor then deserializes a dummy value for each field, and
-        // the type that it asks for is noted in that list. Finally, `leave` stores the completed
-        // list.
-        let fields = self.enter(name, names);
-        let read = visitor.visit_map(self.values(fields.as_deref().unwrap_or_default()))?;
-        self.leave(name, fields);
+        // The visitor deserializes a dummy value for each field, which records the field's type.
+        let fields = self.open_struct(name, names);
+        let read = visitor.visit_map(self.dummy_values(fields.as_deref().unwrap_or_default()))?;
+        self.close_struct(name, fields);
         Ok(read)
     }
 }

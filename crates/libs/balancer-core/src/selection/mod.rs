@@ -29,7 +29,22 @@ pub use self::hash::{by_weight, hash_of};
 pub use self::settings::{Policy, Prefer, SelectionSettings};
 use crate::target::{AgentState, Instance, Target, has_running_agent, id_of};
 
+/// How long the last known instances of a service stay in use while their agents are unreachable or
+/// restarting. This is long enough for a machine to reboot.
+const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
+/// The maximum number of nodes that the balancer looks up in the catalog after all healthy
+/// instances of a service have disappeared. A few lookups are enough, because one working instance
+/// keeps the service available.
+const LOOKUPS_MAX: usize = 16;
+/// How many times the balancer tries round robin or least requests on one group of instances, such
+/// as those in its own zone. A try fails if the chosen instance cannot take the request. If all
+/// tries fail, the request goes to any usable instance in the group.
+const PICKS_MAX: usize = 4;
+
 /// A snapshot of a service's instances, from which one is selected for each request.
+///
+/// `follow` builds the next snapshot from the catalog, and `select` picks an instance. A `Target`
+/// is an instance together with its statistics, which carry over from one snapshot to the next.
 #[derive(Debug, Default)]
 pub struct Selection {
     settings: SelectionSettings,
@@ -39,9 +54,8 @@ pub struct Selection {
     excluded: Vec<(Target, String)>,
     /// Counts the picks of the round-robin policy.
     turn: AtomicU64,
-    /// If a service has no healthy instance, the last known ones stay in use for a while, in case
-    /// their agents are only restarting. This is the end of that grace period, or `None` outside of
-    /// one.
+    /// The end of the grace period in which a service without healthy instances keeps its last
+    /// known ones in use, or `None` outside of one.
     away_until: Option<Duration>,
     /// True once the instances have been read from the catalog for the first time.
     pub is_known: bool,
@@ -66,8 +80,7 @@ pub struct Request<'a> {
 /// instance's statistics are carried over from here.
 struct PreviousTarget<'a> {
     target: &'a Target,
-    /// True if the instance was out of use because of its health checks, before the list of
-    /// instances was updated.
+    /// True if the instance was out of use because of its health checks.
     was_excluded: bool,
 }
 
@@ -79,15 +92,13 @@ impl Selection {
         }
     }
 
-    /// Returns up to `LOOKUPS_MAX` nodes whose agents might be restarting. These nodes had an
-    /// instance in use and a running agent at the previous update, but are missing from `rows`, the
-    /// new `health/service` response.
+    /// Returns up to `LOOKUPS_MAX` nodes that had an instance in use and a running agent, but are
+    /// missing from `rows`, the new `health/service` response. Returns none if `rows` has a healthy
+    /// instance.
     ///
-    /// An agent that leaves the cluster for a restart takes its whole node out of the catalog,
-    /// although its instances keep running. So look these nodes up in the catalog, and pass those
-    /// that are gone to [`Selection::follow`]. That method keeps their instances in use for a while
-    /// if the service has no healthy instance. If `rows` has a healthy instance, no lookups are
-    /// needed, and the result is empty.
+    /// Look these nodes up in the catalog, and pass those that are gone to [`Selection::follow`].
+    /// If a node is still there, somebody has deregistered the instance. But an agent that leaves
+    /// the cluster for a restart removes its whole node, while the instance keeps running.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         if rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();
@@ -120,8 +131,8 @@ impl Selection {
         self.follow_borrowed(&rows, departed_nodes, now)
     }
 
-    /// Returns a new `Selection` with the instances in `rows`, a `health/service` response. This is
-    /// the same as [`Selection::follow`], except that it takes a slice of references to the rows.
+    /// Works like [`Selection::follow`], but takes references to the rows of the catalog's
+    /// response.
     #[must_use]
     pub fn follow_borrowed(
         &self,
@@ -130,36 +141,31 @@ impl Selection {
         now: Duration,
     ) -> Selection {
         let mut selection = self.rebuild_from_rows(rows, departed_nodes, now);
-        // Record whether each instance has a running agent, by node name and service id. This
-        // matters if the instance later disappears from the catalog. An instance that had an agent
-        // may be missing only because that agent is restarting, and then stays in use for a while.
+        selection.record_agent_states(rows);
+        selection
+    }
+
+    /// Records whether each instance in use has a running agent. If such an instance later
+    /// disappears from the catalog, its agent may only be restarting.
+    fn record_agent_states(&mut self, rows: &[&CheckServiceNode]) {
         let has_agent_by_instance: BTreeMap<(&str, &str), bool> = rows
             .iter()
             .map(|row| ((&*row.node.node, &*row.service.id), has_running_agent(row)))
             .collect();
-        for target in selection
-            .groups
-            .iter_mut()
-            .flat_map(|group| &mut group.targets)
-        {
+        for target in self.groups.iter_mut().flat_map(|group| &mut group.targets) {
             let key = (&*target.instance.node, target.instance.service_id());
             target.agent = match has_agent_by_instance.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
-                // The catalog does not list this instance any more, yet `rebuild_from_rows` has
-                // kept it in use. That happens only if the instance's agent has left the cluster:
-                // the agent may just be restarting, while the instance itself keeps running.
+                // An instance that the catalog does not list is in use only if its agent has left
+                // the cluster, perhaps to restart.
                 None => AgentState::LeftGracefully,
             };
         }
-        selection
     }
 
-    /// Builds a `Selection` from the healthy instances in `rows`.
-    ///
-    /// An instance can keep working while its agent is restarting or unreachable. So if `rows` has
-    /// no healthy instance, the previous instances with such an agent stay in use for up to
-    /// `AWAY_TIME_MAX`. `away_instances` decides which those are.
+    /// Builds a `Selection` from the healthy instances in `rows`. If there are none, the previous
+    /// instances whose agents may be restarting stay in use for up to `AWAY_TIME_MAX`.
     fn rebuild_from_rows(
         &self,
         rows: &[&CheckServiceNode],
@@ -178,10 +184,9 @@ impl Selection {
             .chain(exempt_from_checks.into_iter().map(Instance::of_any))
             .collect();
         let critical: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
-        // A service can lose all its healthy instances just because their agents are restarting.
-        // The balancer therefore keeps using an instance whose agent seems to be restarting, until
-        // the deadline `away_until`. An existing deadline is never extended. After the deadline, an
-        // instance must be healthy again to get requests.
+
+        // A running grace period is never extended. After it, an instance must be healthy again to
+        // get requests.
         let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         if !usable.is_empty() || now >= away_until {
             return self.update_all(usable, critical, now);
@@ -199,10 +204,6 @@ impl Selection {
             .filter(|(instance, _)| !away_ids.contains(instance.id.as_str()))
             .collect();
         Selection {
-            // The service has no healthy instance. The instances in `away` may still work, because
-            // the catalog also drops or fails an instance while its agent restarts. `update_all`
-            // makes the balancer use them like healthy ones. This field sets the time at which it
-            // must stop doing so.
             away_until: Some(away_until),
             ..self.update_all(away, excluded, now)
         }
@@ -228,10 +229,9 @@ impl Selection {
             (Some(row), _) => Instance::is_unchecked(row),
             (None, AgentState::NoneOrFailed) => false,
             (None, AgentState::Running) => departed_nodes.contains(&target.instance.node),
-            // At an earlier update, this instance vanished from the catalog because its agent left
-            // the cluster, perhaps to restart. Keep using the instance until `away_until`, even if
-            // its node has reappeared meanwhile. A restarted agent registers its node first, and
-            // its services a little later.
+            // The instance's agent had already left the cluster at an earlier update. Keep the
+            // instance even if its node has reappeared, because a restarted agent registers its
+            // node first, and its services a little later.
             (None, AgentState::LeftGracefully) => true,
         };
         self.targets()
@@ -374,23 +374,20 @@ impl Selection {
             .chain(self.excluded.iter().map(|(target, _)| target))
     }
 
-    /// Returns true if the service has no healthy instance in the catalog, and the balancer is
-    /// using the last known instances for a grace period. Those instances may still work, because
-    /// it may be only their agents that are unreachable or restarting.
+    /// Returns true if the service has no healthy instance, and the last known ones are in use for
+    /// a grace period in case their agents are only unreachable or restarting.
     pub fn is_away(&self) -> bool {
         self.away_until.is_some()
     }
 
-    /// If a service has no healthy instance, the last known ones stay in use for a while, in case
-    /// their agents are only restarting. Returns the end of that grace period, or `None` outside of
-    /// one.
+    /// Returns when the last known instances of a service without healthy ones go out of use, or
+    /// `None` if no such grace period is running.
     pub fn away_until(&self) -> Option<Duration> {
         self.away_until
     }
 
-    /// Returns true if the grace period for this service's instances is over, so that they must get
-    /// no more requests. A grace period begins when no healthy instance remains. During it, the
-    /// balancer keeps using the last known instances, in case their agents are only restarting.
+    /// Returns true if the service has had no healthy instance for a whole grace period, so that
+    /// its last known instances must get no more requests.
     pub fn has_expired(&self, now: Duration) -> bool {
         self.away_until.is_some_and(|until| now >= until)
     }
@@ -410,16 +407,15 @@ impl Selection {
     /// Instances that get no requests because of a failing health check come last.
     pub fn status(&self, now: Duration) -> Vec<BalancedInstance> {
         let open_max = self.settings.open_max;
+        let no_reason = "";
         let mut has_usable_closer = false;
         let mut instances = Vec::new();
         for group in &self.groups {
             for target in &group.targets {
-                // The balancer sends requests to the usable instances that are closest to it. If an
-                // earlier, closer group has a usable instance, this instance gets no requests, and
-                // `reason` says why. An instance that is being drained counts as the most distant
-                // of all.
+                // An instance gets no requests if a closer group has a usable instance. A drained
+                // instance counts as the most distant of all.
                 let reason = if !has_usable_closer {
-                    ""
+                    no_reason
                 } else if target.instance.is_drained {
                     "it is drained"
                 } else {
@@ -437,7 +433,7 @@ impl Selection {
                 // This instance fails its health checks. It gets no requests until they pass, so
                 // there is no retry time to report.
                 retry_in: Duration::ZERO.into(),
-                ..target.status(open_max, now, "")
+                ..target.status(open_max, now, no_reason)
             });
         }
         instances
@@ -496,9 +492,8 @@ impl Selection {
         })
     }
 
-    /// Selects an instance for `request` from `group`, using `policy`. A group holds instances that
-    /// the balancer prefers equally, such as all those in its own zone. Returns `None` if no
-    /// instance in the group can take the request.
+    /// Selects an instance from a group of equally close ones. Returns `None` if no instance in the
+    /// group can take the request.
     #[inline]
     fn select_in_group<'a>(
         &'a self,
@@ -528,6 +523,7 @@ impl Selection {
             }
         }
 
+        // The policy has found no instance. Take any usable one, preferably one with a weight.
         let has_weight = |target: &&Target| target.instance.weight > 0 && can_take(target);
         group
             .find_from_random(random, has_weight)
@@ -558,19 +554,3 @@ fn is_in_maintenance(row: &CheckServiceNode) -> bool {
         .iter()
         .any(|check| is_maintenance(&check.check_id))
 }
-
-/// How long the last known instances of a service stay in use while their agents are unreachable or
-/// restarting. This is long enough for a machine to reboot.
-const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
-/// The maximum number of nodes that the balancer looks up in the catalog after all healthy
-/// instances of a service have disappeared.
-///
-/// The lookup shows why an instance is gone. If its node is still there, somebody has deregistered
-/// the instance. But an agent that leaves the cluster for a restart removes its whole node, while
-/// the instance keeps running. So if the node is gone too, the balancer keeps using the instance
-/// for a while. A few lookups are enough, because one working instance keeps the service available.
-const LOOKUPS_MAX: usize = 16;
-/// How many times the balancer tries round robin or least requests on one group of instances, such
-/// as those in its own zone. A try fails if the chosen instance cannot take the request. If all
-/// tries fail, the request goes to any usable instance in the group.
-const PICKS_MAX: usize = 4;
