@@ -4,8 +4,9 @@
 //! writes and other requests as jobs through a queue, and awaits each answer on a one-shot channel.
 //! Reads use the state that the replica has published in `Shared`.
 //!
-//! During a migration, this cluster is *superseded* while Consul's servers may be in charge. It
-//! then refuses the reads that need current data.
+//! During a migration, this cluster is *superseded* (in standby) while Consul's servers may be in
+//! charge and have newer data. It then refuses the reads that need current data with a "no leader"
+//! error, even if it has a leader.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,10 +51,8 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Source: Consul 2.1 documentation, "Leave a datacenter".
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// During a migration, Consul's servers may have newer data than this cluster. The cluster then
-/// refuses clients' reads of data such as keys and services, unless they accept a stale answer. It
-/// reports that as a "no leader" error, even if it has a leader. This text is added to the error to
-/// give the real reason.
+/// The explanation that is added to a "no leader" error if the real reason for refusing a read is
+/// that Consul's servers may have newer data.
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
@@ -73,10 +72,8 @@ pub struct Server {
     pub(crate) jobs: JobSender,
     pub(crate) profile: Arc<Profile>,
     pub(crate) metrics: Arc<RequestMetrics>,
-    /// During a migration, Consul's servers share the gossip pool with this cluster. This is true
-    /// while enough of them are alive to elect a leader. They may then have newer data, so this
-    /// server refuses reads that need current data. The flag is copied from the pool's
-    /// `ServingPolicy`, so that reads can check it without a lock.
+    /// True while enough of Consul's servers are alive in the gossip pool to elect a leader. This
+    /// is copied from the pool's `ServingPolicy`, so that reads can check it without a lock.
     pub(crate) consul_can_elect: Arc<AtomicBool>,
     /// Each running backup holds one of these permits.
     pub(crate) export_permits: Arc<Semaphore>,
@@ -226,20 +223,15 @@ impl Server {
         let needs_current_data = needs_current_data(&query, &read);
         let request = ReadRequest::new(query, read);
         let mut reading = ActiveRead { shared, request };
-        // A blocking query waits in two steps of the loop below. The step `ReadStep::Park`
-        // registers the query, and stores the receiving end of a channel in `wakeup`. The step
-        // `ReadStep::Wait` then waits for a message on that channel.
+        // The channel that wakes a blocking query. `ReadStep::Park` creates it when it registers
+        // the query, and `ReadStep::Wait` then waits on it.
         let mut wakeup = None;
         let mut step = reading.request.begin(shared);
         loop {
             step = match step {
-                // During a migration, Consul's servers may be in charge and have newer data than
-                // this cluster. Refuse a read that needs current data in that case.
-                //
-                // For a blocking query, make this test at `ReadStep::Wait`, when the query is
-                // already registered for wake-ups. If Consul's servers take charge later, all
-                // registered queries are woken and come through here again. With an earlier test,
-                // the query could miss that wake-up.
+                // Check a blocking query only at `Wait`, when it is registered for wake-ups. With
+                // an earlier check, it could miss the wake-up sent when Consul's servers take
+                // charge.
                 ReadStep::Done(Ok(_)) | ReadStep::Wait(_)
                     if needs_current_data && self.is_superseded() =>
                 {
@@ -342,9 +334,9 @@ impl Server {
         signal: Signal,
         caller: Caller,
     ) -> Result<SignalOutcome, ClusterError> {
-        // `check_signal` fails if the caller lacks the permission for this request. It returns
-        // false if the request renews a session that does not exist.
-        if !access::check_signal(self, &signal, caller.clone()).await? {
+        // `check_signal` returns false for the renewal of a session that does not exist.
+        let is_found = access::check_signal(self, &signal, caller.clone()).await?;
+        if !is_found {
             return Ok(SignalOutcome::NotFound);
         }
         let began = self.shared.now();
@@ -387,9 +379,8 @@ impl Server {
 
     /// Records whether Consul's servers in the gossip pool could elect a leader.
     ///
-    /// The code that manages the gossip pool keeps its own copy of this value, in
-    /// `ServingPolicy::consul_quorum`. Call this method only from the task that updates that field,
-    /// so that the two values cannot diverge.
+    /// Call this only from the task that updates the pool's `ServingPolicy::consul_quorum`, so that
+    /// the two copies of the value cannot diverge.
     pub fn set_consul_quorum(&self, consul_quorum: ConsulQuorum) {
         let can_elect = consul_quorum == ConsulQuorum::Electable;
         let could_elect = self.consul_can_elect.swap(can_elect, Ordering::SeqCst);
@@ -417,10 +408,8 @@ impl Server {
         if !self.has_other_servers() {
             return;
         }
-        // This server removes itself from the cluster by proposing the command
-        // `SystemCommand::Leave`, which older versions of Tribune do not understand. So wait
-        // briefly until all servers support that command. If the wait times out, the proposal is
-        // refused, and a warning is logged below.
+        // Older versions of Tribune do not understand `SystemCommand::Leave`, so wait briefly until
+        // all servers do. After a timeout the proposal is refused, which is logged below.
         access::await_level(self, tribune_state::level::LEVEL_OPERATOR).await;
         let Profile {
             raft_id, process, ..
@@ -526,19 +515,15 @@ impl ClusterStatus for Server {
             if cause.is_some() || !self.is_superseded() {
                 return cause;
             }
-            // During a migration, Consul's servers may have newer data than this cluster. This
-            // server then refuses most reads with a "no leader" error, even if it has a leader.
-            // `Query::System` is never refused for that reason, so use it to test whether the
-            // leader really is unreachable.
-            let read = Box::pin(self.ask_here(Query::System, Read::of(&Caller::Server)));
-            let cause = match tokio::time::timeout(LEADER_PROBE_MAX, read).await {
+            // Test whether the leader really is unreachable. Use `Query::System`, which is answered
+            // even while Consul's servers may have newer data.
+            let probe = Box::pin(self.ask_here(Query::System, Read::of(&Caller::Server)));
+            let cause = match tokio::time::timeout(LEADER_PROBE_MAX, probe).await {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
                     LEADER_SILENT
                 }
-                // This function explains why a client got a "no leader" error. Our test read has
-                // neither timed out nor failed for lack of a leader. So the real cause is a
-                // migration: this cluster refuses reads with that error while Consul's servers may
-                // have newer data.
+                // The test read has not failed for lack of a leader, so the client's read was
+                // refused because of the migration.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

@@ -122,6 +122,7 @@ pub enum ServerError {
 const RESTORE: &str = ". Restore the data directory from a copy. In a cluster, delete it instead, \
     and this server copies the data of the others";
 
+/// Returns the text that tells the operator what to do about a log that cannot be opened.
 fn advice(error: &OpenError) -> &'static str {
     match error {
         OpenError::NewerVersion { .. } => ": run the later version that wrote it",
@@ -200,10 +201,7 @@ pub fn start(
     let id = config.identity.raft_id();
     let replica_config = own_replica_config(&config, disk.as_ref());
 
-    // A server that stores its data on disk gets a separate thread for writing the Raft log.
-    // `disk_and_sender` holds the disk, and the sender for queueing jobs for that thread.
-    // `disk_thread` is the thread's join handle, which is awaited at shutdown. Both are `None` for
-    // a server that runs in memory.
+    // Load the replica. A server with a disk also gets a thread that writes the Raft log.
     let (replica, disk_and_sender, disk_thread) = match disk {
         None => {
             let replica = Replica::in_memory(replica_config, clock.now());
@@ -234,13 +232,12 @@ pub fn start(
     let notifier = start_notifier(shared.clone())?;
     let registry = &config.metrics;
     let (agent_sender, agent_receiver) = mpsc::channel(AGENTS_WAITING_MAX);
-    let files = disk_and_sender
+    let snapshot_disk = disk_and_sender
         .as_ref()
         .map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
     let datacenter = config.rpc.datacenter.clone();
-    // The RPC port verifies certificates against the roots of the built-in CA, which are stored in
-    // the cluster's replicated state. The port was set up before that state was loaded. So give it
-    // a callback that returns the current state.
+    // The RPC port verifies certificates against the built-in CA's roots in the replicated state.
+    // The port was set up before that state was loaded, so give it a callback now.
     let state = shared.clone();
     config
         .rpc
@@ -255,7 +252,7 @@ pub fn start(
             job_sender.clone(),
             agent_sender,
             registry,
-            files,
+            snapshot_disk,
         )?,
         replica,
         disk: disk_and_sender,
@@ -270,16 +267,12 @@ pub fn start(
         meter: Meter::new(metrics.clone(), clock.now()),
     };
     let (result_sender, ended) = oneshot::channel();
-    // Start the main thread for Raft and the state machine (`driver`). Waking a thread is
-    // expensive, so the disk and network threads may also run `driver` when they have an input for
-    // it. `Turns` makes sure that only one thread does so at a time.
+    // Waking a thread is expensive, so the disk and network threads may also run the driver when
+    // they have an input for it. `Turns` makes sure that only one thread does so at a time.
     let turns = job_sender.turns.clone();
     spawn_thread(REPLICA_THREAD, move || {
         let mut result = turns.run(Box::new(driver));
-        let has_disk_thread_panicked = match disk_thread {
-            Some(thread) => thread.join().is_err(),
-            None => false,
-        };
+        let has_disk_thread_panicked = disk_thread.is_some_and(|thread| thread.join().is_err());
         if has_disk_thread_panicked && result.is_ok() {
             result = Err(ServerFailure::Thread(DISK_THREAD));
         }
@@ -301,7 +294,6 @@ pub fn start(
         jobs: job_sender.clone(),
         profile,
         metrics: Arc::new(metrics.requests),
-        // This becomes true while Consul's servers in the gossip pool could elect a leader.
         consul_can_elect: Arc::default(),
         export_permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
     };
@@ -373,6 +365,11 @@ fn hello(config: &ServerConfig) -> Hello {
 /// The configuration of the replica. A server without a disk keeps everything in memory.
 fn own_replica_config(config: &ServerConfig, disk: Option<&FileDisk>) -> ReplicaConfig {
     let id = config.identity.raft_id();
+    // `disk` is the log's directory, which lies directly inside the data directory.
+    let data_dir = disk.and_then(|disk| disk.root().parent());
+    // A server that expects no other one elects itself at once, unless it has addresses to join,
+    // where it may find an existing cluster.
+    let is_only_voter = config.bootstrap_expect == 1 && !config.joins;
     ReplicaConfig {
         snapshot_entries: config.snapshot_entries,
         own: Some(config.own.clone()),
@@ -387,22 +384,10 @@ fn own_replica_config(config: &ServerConfig, disk: Option<&FileDisk>) -> Replica
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
         is_temporary: disk.is_none(),
-        // A new leader normally waits a while before it marks a node that is missing from the
-        // gossip pool as failed, because the node's agent may not have found it yet. After a long
-        // downtime it waits less, because the catalog may show machines as healthy that are long
-        // gone. The downtime is read from a file in the data directory, which is the parent of the
-        // log's directory `disk`.
-        was_down_long: disk
-            .and_then(|disk| disk.root().parent())
-            .is_some_and(was_down_long),
-        // Make this server the only voter, so that it elects itself at once, if it expects no other
-        // server. Do not do that if it has addresses to join, because it may find an existing
-        // cluster there.
-        voters: if config.bootstrap_expect == 1 && !config.joins {
-            vec![id]
-        } else {
-            Vec::new()
-        },
+        // After a long downtime, a new leader is quicker to mark nodes missing from the gossip pool
+        // as failed, because the catalog may show machines as healthy that are long gone.
+        was_down_long: data_dir.is_some_and(was_down_long),
+        voters: if is_only_voter { vec![id] } else { Vec::new() },
         ..base_replica_config(id)
     }
 }
@@ -425,9 +410,7 @@ fn was_down_long(data_dir: &Path) -> bool {
 }
 
 /// Returns the minimal settings with which a Raft log can be loaded: this server is the only voter,
-/// and no number of entries triggers a snapshot. `recover_identity` only reads the log, so it uses
-/// these settings as they are. A normal start builds on them, and sets the real voters and snapshot
-/// limit.
+/// and no number of entries triggers a snapshot. A normal start overrides both.
 fn base_replica_config(id: u64) -> ReplicaConfig {
     ReplicaConfig {
         id,

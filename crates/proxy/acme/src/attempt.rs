@@ -3,6 +3,7 @@
 //! The load balancers coordinate through the KV store. Each host name has a record of its attempts
 //! (`keys.name`), a lock (`keys.order`) and, while unfinished, a stored order (`keys.open_order`).
 //! The ledger is one shared record of how much of the CA's rate limits all balancers have used.
+//! Changing a KV entry copies its old value to the KV history, so that must be off for secrets.
 //!
 //! Invariants: once the attempt has begun, every write to the name's keys depends on the lock. The
 //! ledger belongs to no name, and uses check-and-set instead. An order is stored with its private
@@ -55,10 +56,8 @@ pub(crate) async fn run(
     session: &str,
 ) -> Result<(), AcmeError> {
     let keys = &shared.config.keys;
-    // The certificate will be stored in the KV store together with its private key. The KV store
-    // can keep a history of old values, which must not contain private keys, so make sure that the
-    // history is off. Do this before the attempt is recorded. Otherwise a failure here would count
-    // as a failed attempt, and lengthen the back-off.
+    // The KV history must not get the certificate's private key. Check that before the attempt is
+    // recorded, so that a failure here does not lengthen the back-off.
     shared.require_no_history(&keys.certificate(name)).await?;
     let current = Versioned {
         value: &record,
@@ -78,10 +77,8 @@ pub(crate) async fn run(
             .await?;
     }
     record.begin(wall_ms());
-    // `record.challenge` is the ACME challenge type to try first. `early` is set if a failed order
-    // is being retried ahead of its back-off, because there are signs that the CA can now reach
-    // port 80 or 443. If `early` names the challenge type for that port, try that type first
-    // instead.
+    // An early retry may name the challenge type whose port the CA can probably reach now. Try that
+    // type first.
     if let Some(challenge) = early.and_then(|early| early.challenge) {
         record.challenge = Some(challenge);
     }
@@ -119,8 +116,8 @@ pub(crate) async fn run(
     }
 }
 
-/// One attempt to get a certificate for the host name `name` from an ACME CA. The attempt holds a
-/// lock in the KV store, so that no other load balancer orders the same certificate meanwhile.
+/// A certificate order in progress for the host name `name`. It holds the name's KV lock, so that
+/// no other load balancer orders the same certificate meanwhile.
 struct Attempt<'a> {
     shared: &'a Shared,
     name: &'a str,
@@ -128,18 +125,12 @@ struct Attempt<'a> {
     transport: Transport,
     record: NameRecord,
     early: Option<EarlyRetry>,
-    /// The modify index of the KV key from which the ACME account was read, or 0 until `obtain` has
-    /// read it.
-    ///
-    /// If the CA does not know the account, the key is deleted so that a new account gets created.
-    /// The deletion is a check-and-set with this index, because another load balancer may have
-    /// stored a new account meanwhile.
+    /// The modify index of the ACME account's KV key, or 0 until `obtain` has read it. An account
+    /// that the CA does not know is deleted only at this index, because another load balancer may
+    /// have stored a new one meanwhile.
     account_index: u64,
-    /// True if the CA has marked the certificate order as invalid. An invalid order cannot be
-    /// resumed, so `fail` then deletes it from the KV store.
-    ///
-    /// If the attempt fails before `obtain` has checked the order's final status, this stays false.
-    /// The order then remains stored, and the next attempt checks it.
+    /// True once `obtain` has seen that the CA has marked the order as invalid. Such an order
+    /// cannot be resumed, so `fail` deletes it from the KV store.
     is_order_invalid: bool,
 }
 
@@ -172,21 +163,17 @@ impl Attempt<'_> {
             order::finalize(&mut order, &self.transport, self.name, &key).await?;
         }
 
-        // If the CA could not validate the host name, `order::certificate` returns an error that
-        // names `challenge_kind`. The next attempt then tries the other challenge type. An order
-        // that is resumed from an earlier attempt may have no recorded type, so assume HTTP-01 in
-        // that case.
+        // A validation error names the challenge type, so that the next attempt tries the other
+        // one. A resumed order may have no recorded type; assume HTTP-01 then.
         let challenge_kind = self.record.challenge.unwrap_or(ChallengeKind::Http01);
         let chain = order::certificate(&mut order, &self.transport, challenge_kind).await;
-        // An order that the CA has marked as invalid cannot be resumed, so `fail` must delete it
-        // from the KV store. Record the status here, before `chain?` below can return early.
+        // Record the order's status for `fail` before `chain?` below can return early.
         self.is_order_invalid = order.state().status == OrderStatus::Invalid;
         let secret = CertificateSecret {
             chain: chain?,
             key: key.serialize_pem(),
         };
-        // `describe` fails if the downloaded certificate is unusable, for example because it is
-        // damaged. The order deliberately stays in the KV store in that case. The next attempt can
+        // If the downloaded certificate is unusable, the order stays stored. The next attempt can
         // then repeat the download, instead of making the CA issue a second certificate.
         let issued = order::describe(&secret, wall_ms())?;
         Ok((secret, issued))
@@ -195,9 +182,9 @@ impl Attempt<'_> {
     /// Returns the stored order of an earlier attempt with its private key. Returns `None` if there
     /// is no usable stored order, or if the CA no longer knows it.
     async fn resume_order(&self, account: &Account) -> Result<Option<(Order, KeyPair)>, AcmeError> {
-        let stored_at = self.shared.config.keys.open_order(self.name);
+        let open_order = self.shared.config.keys.open_order(self.name);
         let secret: OrderSecret =
-            match read_secret(&self.shared.cluster, &stored_at, Consistency::Newest).await {
+            match read_secret(&self.shared.cluster, &open_order, Consistency::Newest).await {
                 Ok(Some(found)) => found.value,
                 Ok(None) | Err(AcmeError::Damaged(_)) => return Ok(None),
                 Err(error) => return Err(error),
@@ -230,9 +217,9 @@ impl Attempt<'_> {
             url: order.url().to_owned(),
             key: key.serialize_pem(),
         };
-        let stored_at = self.shared.config.keys.open_order(self.name);
-        self.shared.require_no_history(&stored_at).await?;
-        self.commit(vec![txn::set(stored_at, to_json(&secret))])
+        let open_order = self.shared.config.keys.open_order(self.name);
+        self.shared.require_no_history(&open_order).await?;
+        self.commit(vec![txn::set(open_order, to_json(&secret))])
             .await?;
         Ok((order, key))
     }
@@ -273,9 +260,7 @@ impl Attempt<'_> {
         let expires = GoTime::from_unix_ms(issued.not_after_ms);
         let certificate = keys.certificate(self.name);
         let open_order = keys.open_order(self.name);
-        // The KV entries `certificate` and `open_order` both contain a private key. Overwriting or
-        // deleting a KV entry normally copies its old value to the KV history. So make sure that
-        // the history is off for both entries before changing them.
+        // Both KV entries contain a private key, which must not be copied to the KV history.
         self.shared.require_no_history(&certificate).await?;
         self.shared.require_no_history(&open_order).await?;
         self.record.succeed(issued);
@@ -321,8 +306,7 @@ impl Attempt<'_> {
         let mut ops = Vec::new();
         if self.is_order_invalid {
             let open_order = self.shared.config.keys.open_order(self.name);
-            // The stored order contains a private key. Deleting a KV entry normally copies its
-            // value to the KV history, so first make sure that the history is off for this entry.
+            // A deletion must not copy the stored order's private key to the KV history.
             self.shared.require_no_history(&open_order).await?;
             ops.push(txn::delete(open_order));
         }

@@ -33,21 +33,21 @@ pub(crate) const FILES_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// handshakes wait for them.
 const READS_AT_ONCE_MAX: usize = 16;
 
-/// A mismatch, for one host name, between the certificate that the KV store lists as current and
-/// the one that this load balancer has in memory.
+/// How the certificate that the KV store records for a host name differs from the one that this
+/// load balancer holds in memory.
 #[derive(PartialEq, Eq)]
 struct Difference {
     recorded_serial: Option<String>,
     held_serial: Option<String>,
-    is_wanted: bool,
+    /// True if this balancer needs an ACME certificate for the name, and can write to the KV store.
+    may_repair: bool,
 }
 
-/// The host names for which this load balancer has already tried to reconcile its certificate with
-/// the one in the KV store, each with the mismatch that it saw.
+/// The host names that this load balancer has already reconciled with the KV store, each with the
+/// difference that it saw.
 ///
-/// A mismatch can persist. For example, a balancer does not upload its newer certificate for a name
-/// that it has stopped serving. Without this map, it would read the stored certificate again and
-/// again.
+/// A difference can persist, as when a balancer has a newer certificate for a name that it has
+/// stopped serving. Without this map, it would read the stored certificate again and again.
 type HandledDifferences = SortedMap<String, Difference>;
 
 /// Synchronises this balancer's certificates with those in the cluster, whenever either may have
@@ -80,6 +80,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
+/// Reconciles the host names with a difference that is not in `handled` yet, a batch at a time.
 async fn reconcile_all(
     shared: &Shared,
     snapshot: &Snapshot,
@@ -90,20 +91,15 @@ async fn reconcile_all(
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
     }
-    // `wanted` holds the host names for which this load balancer needs an ACME certificate. The
-    // balancer writes certificates to the KV store only for those names. Without a working Consul
-    // session, it is assumed to be unable to write, so make `wanted` empty. The balancer then still
-    // reads certificates, but writes none.
+    // The balancer repairs the KV store only for the host names that it wants. Without a working
+    // session it is assumed to be unable to write, so it only reads certificates.
     let can_write = shared.presence.status().borrow().session().is_some();
-    let wanted = match wanted {
+    let repairable = match wanted {
         Some(wanted) if can_write => wanted,
         _ => BTreeSet::new(),
     };
-    let mut pending = differences(shared, snapshot, &wanted);
-    // `pending` holds the host names whose local certificate may differ from the one in the KV
-    // store. `handled` holds the names that an earlier call has already synchronised. Skip a
-    // handled name unless its `Difference` has changed, for example because one side has a new
-    // certificate.
+    let mut pending = differences(shared, snapshot, &repairable);
+    // Skip the host names that an earlier call has reconciled, unless their difference has changed.
     handled.retain(|name, difference| pending.get(name) == Some(difference));
     pending.retain(|name, _| !handled.contains_key(name));
 
@@ -115,7 +111,7 @@ async fn reconcile_all(
             .take(READS_AT_ONCE_MAX)
             .map(|(name, difference)| async move {
                 let record = snapshot.names.get(&name).cloned().unwrap_or_default();
-                reconcile(shared, &name, record, difference.is_wanted)
+                reconcile(shared, &name, record, difference.may_repair)
                     .await
                     .map(|()| (name, difference))
             });
@@ -157,43 +153,40 @@ fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
     }
 }
 
-/// Finds the host names for which this balancer's certificate may differ from the certificate that
-/// is stored in the cluster.
+/// Finds the host names for which this balancer's certificate may differ from the stored one.
+/// `repairable` holds the names for which this balancer may write to the KV store.
 fn differences(
     shared: &Shared,
     snapshot: &Snapshot,
-    wanted: &BTreeSet<String>,
+    repairable: &BTreeSet<String>,
 ) -> SortedMap<String, Difference> {
     let now_ms = wall_ms();
-    let unrecorded = wanted
+    let unrecorded = repairable
         .iter()
         .filter(|name| !snapshot.names.contains_key(*name));
     let mut differences = SortedMap::new();
     for name in snapshot.names.keys().chain(unrecorded) {
         let record = snapshot.names.get(name);
-        let is_wanted = wanted.contains(name);
+        let may_repair = repairable.contains(name);
         let recorded = record.and_then(|record| record.value.certificate.as_ref());
         let held = shared.store.held(name, &shared.config.directory);
         let recorded_serial = recorded.map(|recorded| &recorded.serial);
         let held_serial = held.as_ref().map(|held| &held.info().serial);
         let is_obsolete =
-            !is_wanted && recorded.is_some_and(|recorded| recorded.not_after_ms < now_ms);
+            !may_repair && recorded.is_some_and(|recorded| recorded.not_after_ms < now_ms);
         if is_obsolete || !is_dns_name(name) {
             continue;
         }
 
-        // The KV store has two entries for a host name: the certificate, and a `NameRecord` with
-        // the certificate's serial number. An operator can delete the record to force a renewal,
-        // and the next order then creates a record that lists no certificate. The old certificate
-        // is still stored, and should be served until the new one arrives. So if there is a record
-        // and this load balancer has no certificate, look in the KV store even if the record lists
-        // none.
+        // A certificate may be stored although the name's record lists none. That happens after an
+        // operator has deleted the record to force a renewal, and the old certificate should be
+        // served until the new one arrives.
         let may_be_stored = record.is_some() && held.is_none();
         if recorded_serial != held_serial || may_be_stored {
             let difference = Difference {
                 recorded_serial: recorded_serial.cloned(),
                 held_serial: held_serial.cloned(),
-                is_wanted,
+                may_repair,
             };
             differences.insert(name.clone(), difference);
         }
@@ -213,7 +206,7 @@ async fn reconcile(
         value: record,
         index,
     }: Versioned<NameRecord>,
-    is_wanted: bool,
+    may_repair: bool,
 ) -> Result<(), AcmeError> {
     let recorded_serial = record.certificate.as_ref().map(|recorded| &recorded.serial);
     // Try a stale read first. If it does not return the certificate whose serial number is in
@@ -234,10 +227,8 @@ async fn reconcile(
         });
         return Ok(());
     }
-    // The certificate in the KV store is missing, damaged or older than this load balancer's own
-    // copy. Repair that only if this balancer needs an ACME certificate for the host name and can
-    // write to the KV store, which is what `is_wanted` means.
-    if !is_wanted {
+    // The stored certificate is missing, damaged or older than this balancer's own copy.
+    if !may_repair {
         return Ok(());
     }
     let current = Versioned {
@@ -249,10 +240,8 @@ async fn reconcile(
         return Ok(());
     }
 
-    // This load balancer has no copy of the certificate with which it could repair the KV store. If
-    // the host name's record lists a certificate, but the KV entry with that certificate is missing
-    // or damaged, the private key is lost. Remove the certificate from the record, so that a new
-    // one is ordered.
+    // If a recorded certificate is neither stored nor held here, its private key is lost. Remove
+    // the certificate from the record, so that a new one is ordered.
     if stored.is_none() && recorded_serial.is_some() {
         let record_without_certificate = NameRecord {
             certificate: None,
@@ -302,9 +291,7 @@ pub(crate) async fn write_back(
     let mut new_record = record.value.clone();
     new_record.succeed(order::describe(&held.secret, start_ms)?);
     let keys = &shared.config.keys;
-    // The KV entry that is overwritten below contains a private key. Overwriting an entry normally
-    // copies its old value to the KV history, so first make sure that the history is off for this
-    // entry.
+    // Overwriting the stored certificate must not copy its private key to the KV history.
     shared.require_no_history(&keys.certificate(name)).await?;
     let ops = [
         txn::cas(keys.certificate(name), to_json(&held.secret), stored.index),

@@ -29,7 +29,7 @@ use crate::snapshot::Snapshot;
 /// per second.
 const STEPS_AT_ONCE_MAX: usize = 4;
 
-/// Orders, renews and deletes certificates as these actions become due. The schedule is recomputed
+/// Orders, renews and deletes certificates as these steps become due. The schedule is recomputed
 /// whenever the host names or the ACME state in the KV store change. Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut snapshots = shared.snapshot.subscribe();
@@ -55,9 +55,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         {
             let now_ms = wall_ms();
             let new_names_max = shared.config.new_names_max;
-            // Track for how long the `NameRecord` of each host name has stayed unchanged in the KV
-            // store. This uses the monotonic clock, so that the result is right even if the wall
-            // clock is wrong.
+            // Measure how long each host name's record has stayed unchanged. Use the monotonic
+            // clock, because the wall clock may be wrong.
             observations.ages.observe(&snapshot, whole_ms(clock.now()));
             shared.store.visits.set_watched(awaiting_visits(&snapshot));
             observations.visited = shared.store.visits.visited();
@@ -92,9 +91,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         tokio::select! {
             () = sleep(pause) => {}
-            // A job that panics does not return its host name, so the name would stay in
-            // `busy_names` forever. That case needs no handling, because a panic aborts the whole
-            // process in a release build.
+            // A job that panics would leave its host name in `busy_names`. That needs no handling,
+            // because a panic aborts the whole process in a release build.
             Some(Ok(finished_name)) = running.join_next() => {
                 busy_names.remove(&finished_name);
             }
@@ -106,10 +104,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// After a failed certificate order, the next one normally waits for a backoff. But if a client
-/// reaches the load balancer under the host name, the CA probably can too, so the order is retried
-/// early. Returns the host names for which such a retry is possible: the CA could not validate them
-/// last time, and has not refused them too often.
+/// Returns the host names whose failed order is retried early if a client connects under that name,
+/// because the CA can then probably reach it too.
 fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     let waiting = snapshot
         .names
@@ -133,9 +129,8 @@ fn publish_blocking_error(shared: &Shared, outcome: &Result<(), AcmeError>) {
     }
 }
 
-/// An action for one host name, such as renewing its certificate. `snapshot` holds the shared KV
-/// keys from which the action was planned. The action's first write fails if the keys that it
-/// depends on have changed since then.
+/// A step for one host name, such as renewing its certificate. The step was planned from
+/// `snapshot`, and its first write fails if the KV keys that it depends on have changed since.
 struct Job {
     step: Step,
     name: String,
@@ -147,8 +142,8 @@ struct Job {
 }
 
 impl Job {
-    /// Carries out this job's action, such as ordering or renewing a certificate. Returns the host
-    /// name, so that the caller knows that it may start another job for that name.
+    /// Carries out this job's step. Returns the host name, so that the caller knows that it may
+    /// start another job for that name.
     async fn run(self, shared: Arc<Shared>) -> String {
         let mut snapshots = shared.snapshot.subscribe();
         let record = self
@@ -228,9 +223,8 @@ impl Job {
             return Ok(());
         };
 
-        // Read the host name's `NameRecord` again, to store the CA's renewal window in it. The
-        // check-and-set below needs the record's current modify index, which our own write above
-        // has changed. Another load balancer may also have changed the record meanwhile.
+        // Read the record again for its current modify index. Our own write has changed that index,
+        // and another load balancer may have changed the record too.
         let pair = shared.cluster.read(&key, Consistency::Newest).await?;
         let Versioned::<NameRecord> {
             value: mut record,

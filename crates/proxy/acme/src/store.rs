@@ -36,11 +36,9 @@ pub struct Store {
     files: Weak<CertificateStore>,
     /// The certificates from ACME.
     pub(crate) certificates: ArcSwap<Certificates>,
-    /// At startup, a TLS handshake waits if its certificate has not been loaded yet. This is the
-    /// deadline for that wait, or `None` once loading has ended.
-    ///
-    /// A waiting handshake must wake up when loading ends, and also when its certificate arrives.
-    /// So this channel is also notified whenever the certificates change.
+    /// The deadline until which a TLS handshake waits for its certificate to be loaded, or `None`
+    /// once loading has ended. The channel is also notified whenever the certificates change, so
+    /// that a waiting handshake wakes when its certificate arrives.
     loading_until: watch::Sender<Option<Instant>>,
     pub(crate) answers: ArcSwap<Answers>,
     /// For the host names that the CA has failed to validate, records whether a TLS client has
@@ -145,10 +143,9 @@ impl Issuer for Store {
             };
             let is_over = |loading_until: &Option<Instant>| {
                 let has_loading_ended = loading_until.is_none();
-                // If the certificate is missing, `self.certificate` also records that a client has
-                // asked for this host name, which can trigger a retry of a failed certificate
-                // order. Calling it repeatedly here triggers no additional retries, because it only
-                // sets a flag that the client's TLS handshake would set anyway.
+                // `certificate` also records a client's visit if the certificate is missing.
+                // Repeating that is harmless, because it only sets a flag that the handshake sets
+                // anyway.
                 has_loading_ended || self.certificate(server_name).is_some()
             };
             drop(timeout_at(deadline, changes.wait_for(is_over)).await);

@@ -213,9 +213,8 @@ impl LoadedFiles {
     fn check_directory(&mut self) -> bool {
         let earlier_error = self.directory_error.take();
         let listed = self.scan_directory();
-        // If a subdirectory is unreadable, `scan_directory` stores the error in `directory_error`
-        // itself. If the whole directory is unreadable, it returns the error instead, because
-        // another caller, `Files::load`, must fail in that case. So store that error here.
+        // `scan_directory` stores only the errors of subdirectories. It returns an error of the
+        // whole directory, because `Files::load` must fail on that.
         if let Err(error) = &listed {
             self.directory_error = Some(error.to_string());
         }
@@ -236,13 +235,9 @@ impl LoadedFiles {
             if listed.contains_key(path) || is_in_any(path, &self.unreadable) {
                 return true;
             }
-            // The latest scan of the directory did not list `path` as a certificate. If the file is
-            // missing, it may be in the middle of being replaced, so drop its certificate only if
-            // the file was missing at the previous scan too.
-            //
-            // If the file exists, the scan has skipped it on purpose, so drop it at once. For
-            // example, a `cert.pem` is skipped in favour of Certbot's `fullchain.pem` once a
-            // `privkey.pem` appears next to it.
+            // A missing file may be in the middle of being replaced, so drop it only if it was
+            // missing at the previous check too. An existing file was skipped on purpose, as
+            // `cert.pem` is in favour of Certbot's `fullchain.pem`, so drop it at once.
             let was_missing = watched.at_last_check.certificate.is_none();
             let is_gone = was_missing || path.is_file();
             if is_gone && watched.certificate.is_some() {
@@ -263,7 +258,7 @@ impl LoadedFiles {
                 key_file,
             };
             // A new file may still be being written. Treat it as just changed, so that it is read
-            // only once two polls in a row have seen the same metadata.
+            // only once two checks in a row have seen the same metadata.
             let new_watch = || WatchedPair {
                 at_last_check: Stamps::MISSING,
                 ..WatchedPair::new(pair.clone())

@@ -37,6 +37,25 @@ use tribune_base::task::BoxFuture;
 pub use self::files::{FilePair, FileStatus, Files, LoadedFiles, StoreError};
 use self::index::{Index, Requirements};
 
+/// A long-lived certificate is overdue for replacement when at most 30 days are left. The
+/// certificates of agents have the same threshold.
+const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
+/// A short-lived certificate is overdue for replacement when only a quarter of its lifetime is
+/// left, because tools normally renew it when a third is left.
+const NEAR_END_LIFE_PARTS: i64 = 4;
+/// The shortest pause between two checks of the certificate files for changes. A changed file is
+/// loaded only once two checks in a row have seen the same metadata, because it may still be being
+/// written. Tests use a shorter pause to run quickly.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// The pause after checking the files is this many times as long as the check took, so that even
+/// thousands of files need only about 1% of a core.
+const PAUSE_FACTOR: u32 = 100;
+const TLS12_SESSIONS_MAX: usize = 1024;
+/// A client gets several tickets, because each is used once and a browser opens several
+/// connections.
+const TICKETS_PER_HANDSHAKE: usize = 2;
+
 /// Chooses the certificate for each handshake. The store starts empty, and survives configuration
 /// reloads.
 #[derive(Default)]
@@ -264,24 +283,3 @@ pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
     let remaining_s = end - now_s;
     remaining_s <= NEAR_END_S_MAX.min(lifetime_s / NEAR_END_LIFE_PARTS)
 }
-
-/// A certificate counts as close to expiry, and so as overdue for replacement, when at most 30 days
-/// are left. For short-lived certificates, `NEAR_END_LIFE_PARTS` sets a shorter time. The
-/// certificates of agents have the same threshold.
-const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
-/// A short-lived certificate counts as close to expiry when only a quarter of its lifetime is left.
-/// Tools that renew certificates normally do so when a third is left. So if only a quarter is left,
-/// the renewal is overdue.
-const NEAR_END_LIFE_PARTS: i64 = 4;
-/// The shortest pause between two checks of the certificate files for changes. A changed file is
-/// loaded only once two checks in a row have seen the same metadata, because it may still be being
-/// written. Tests use a shorter pause to run quickly.
-const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
-const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// The pause after checking the files is this many times as long as the check took, so that even
-/// thousands of files need only about 1% of a core.
-const PAUSE_FACTOR: u32 = 100;
-const TLS12_SESSIONS_MAX: usize = 1024;
-/// A client gets several tickets, because each is used once and a browser opens several
-/// connections.
-const TICKETS_PER_HANDSHAKE: usize = 2;

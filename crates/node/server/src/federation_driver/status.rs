@@ -26,8 +26,7 @@ use tribune_state::replication::CopyScope;
 use super::{CurrentContext, lock, reconcile, state};
 use crate::Server;
 
-/// The health of the replication of one set of rows from another datacenter, as this server sees
-/// it.
+/// The health of one copy of replicated rows, as this server sees it.
 struct Condition {
     /// How long replication has been lagging behind the other datacenter, or `None` while it is up
     /// to date.
@@ -54,12 +53,11 @@ fn condition(
         Some(status) => status.behind_since,
         None => Some(current.now),
     };
-    let follows_primary = !matches!(scope, CopyScope::Keys(_));
+    let follows_primary = follows_primary(scope);
     let copy_error = status.and_then(|status| status.error).map(|error| {
         let text = error.text(permissions);
-        // The setting `primary_datacenter` may name this datacenter, but have no effect because
-        // another datacenter has since been promoted to primary. `ignored_setting` then returns a
-        // message that tells the operator what to do. Append it to the replication error.
+        // Tell the operator what to do if the setting `primary_datacenter` names this datacenter,
+        // but is ignored because another one has since been promoted.
         match current.context().ignored_setting() {
             Some(advice) if follows_primary => format!("{text}; {advice}"),
             _ => text,
@@ -86,6 +84,11 @@ fn condition(
     }
 }
 
+/// True if the rows in `scope` can be replicated only from the primary datacenter.
+fn follows_primary(scope: &CopyScope) -> bool {
+    !matches!(scope, CopyScope::Keys(_))
+}
+
 /// Returns a status message about the rows in `scope` that differ between this datacenter and the
 /// one that it replicates from, or `None` if there are none. The message names the rows only if the
 /// caller may read them.
@@ -99,9 +102,8 @@ fn differences_summary(
     differences::summary(&current.view, scope, may_name)
 }
 
-/// A datacenter's replication status has one item for each kind of data that it replicates. This
-/// function returns the `Prefix` field of the item for `scope`. That is the key prefix for KV keys,
-/// an empty string for ACL data, and a reserved name for configuration entries.
+/// Returns the `Prefix` field that identifies `scope` in a replication status: the key prefix for
+/// KV keys, an empty string for ACL data, and a reserved name for configuration entries.
 fn prefix(scope: &CopyScope) -> String {
     match scope {
         CopyScope::Access | CopyScope::Policies => String::new(),
@@ -133,7 +135,7 @@ pub fn report(
     let mut incomplete = false;
     let is_operator =
         permissions.is_some_and(|permissions| permissions.allows(Resource::Operator.read("")));
-    let mut others_failure = other_servers_failure(server, is_operator);
+    let mut bad_token_failure = bad_token_on_other_servers(server, is_operator);
     for (scope, source) in current.context().sources() {
         let prefix = prefix(&scope);
         match scope {
@@ -144,12 +146,10 @@ pub fn report(
                 if !overlaps {
                     continue;
                 }
-                // This datacenter replicates the keys under `prefix`, and the caller has asked for
-                // the replication status of the keys under `wanted_prefix`. Show the status to an
-                // operator, and to a caller who may read the keys where the two overlap. Those are
-                // the keys under the longer prefix, which `max` returns, because one prefix starts
-                // with the other.
-                let permission = Resource::Key.read(prefix.as_str().max(wanted_prefix));
+                // The caller must be an operator, or be allowed to read the keys that are under
+                // both prefixes. One prefix starts with the other, so `max` returns the longer.
+                let longer_prefix = prefix.as_str().max(wanted_prefix);
+                let permission = Resource::Key.read(longer_prefix);
                 let may_read = is_operator
                     || permissions.is_some_and(|permissions| permissions.allows(permission));
                 if !may_read {
@@ -161,10 +161,9 @@ pub fn report(
         }
 
         let Condition { lag, failure } = condition(server, &current, &scope, &source, permissions);
-        // `others_failure` is set if another server of this datacenter has a broken replication
-        // token. That problem should be reported only once. So `take` attaches it to the first kind
-        // of replicated data that has no error of its own.
-        let failure = failure.or_else(|| others_failure.take());
+        // Report other servers' broken replication tokens only once, on the first kind of
+        // replicated data that has no failure of its own.
+        let failure = failure.or_else(|| bad_token_failure.take());
         let problems: Vec<String> = failure
             .into_iter()
             .chain(differences_summary(&current, &scope, permissions))
@@ -198,21 +197,19 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let now_ms = wall_ms();
     let names_servers = true;
     let names_rows = false;
-    let mut others_failure = other_servers_failure(server, names_servers);
+    let mut bad_token_failure = bad_token_on_other_servers(server, names_servers);
     let mut states = Vec::new();
     for (scope, source) in current.context().sources() {
         let Condition { lag, failure } = condition(server, &current, &scope, &source, None);
-        // `revocations` describes the tokens that were revoked here, but that the primary
-        // datacenter has not deleted yet. It goes into the field `failure` rather than
-        // `differences`. That is because `differences` is only for conflicts that an operator must
-        // resolve, whereas these deletions are retried automatically.
+        // Token revocations that the primary has yet to apply are retried automatically. So they go
+        // into `failure`: `differences` is only for conflicts that an operator must settle.
         let revocations = differences::summary_of_revocations(&current.view, &scope);
         states.push(CopyState {
             subject: subject(&scope),
             source,
-            follows_primary: !matches!(scope, CopyScope::Keys(_)),
+            follows_primary: follows_primary(&scope),
             behind_since_ms: lag.map(|lag| now_ms.saturating_sub(whole_ms(lag))),
-            failure: failure.or_else(|| others_failure.take()).or(revocations),
+            failure: failure.or_else(|| bad_token_failure.take()).or(revocations),
             differences: differences::summary_to_settle(&current.view, &scope, names_rows),
         });
     }
@@ -226,7 +223,7 @@ pub(crate) fn is_primary_disputed(server: &Server) -> bool {
 /// Returns a message for the replication status if other servers of this datacenter have a
 /// replication token that does not work. Replication depends on the leader's token, so it would
 /// stop if one of those servers became the leader.
-fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
+fn bad_token_on_other_servers(server: &Server, may_name: bool) -> Option<String> {
     let names = reconcile::servers_with_bad_token(server);
     if names.is_empty() {
         return None;
@@ -241,12 +238,10 @@ fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
     ))
 }
 
-/// Decides whether this datacenter's status report should name the primary datacenter. The report
-/// leaves the name out if it is of no interest to the operator.
+/// Decides whether this datacenter's status report should name the primary datacenter.
 ///
-/// With ACLs enabled, the name is always shown, because the primary owns the ACL data. Without
-/// ACLs, only the service mesh uses a primary. The name is then shown only if the mesh is enabled,
-/// and the role of primary has moved to another datacenter or is disputed.
+/// With ACLs it does, because the primary owns the ACL data. Without ACLs, only the service mesh
+/// uses a primary, and the name is of interest only if the role has moved or is disputed.
 fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if current.settings.has_acl {
         return true;
@@ -254,10 +249,7 @@ fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if !current.settings.has_mesh {
         return false;
     }
-    // Without ACLs, an operator needs to see the primary datacenter in the status report only if
-    // the role has moved, or if the datacenters disagree about who has it. The role has moved if
-    // this datacenter was the primary earlier, or if a promotion of any datacenter is on record
-    // (`claim`).
+    // A claim is the record of a promotion of some datacenter to primary.
     let has_moved = current.context().was_primary() || current.context().claim().is_some();
     has_moved || is_disputed(server, current) == Some(true)
 }
@@ -320,41 +312,36 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     response.role_index = status.index.0;
     response.token_index = if has_all_tokens { status.index.0 } else { 0 };
     response.last_success_ms = status.last_success_ms;
-    // Report the most recent error even if replication has recovered since, so that the operator
-    // can still see what went wrong. If there is a current problem, `set_error` below replaces this
-    // text.
+    // Report the most recent error even if replication has recovered, so that the operator can see
+    // what went wrong. `set_error` replaces the text if there is a current problem.
     if let Some((at_ms, reason)) = status.last_error {
         response.last_error_ms = at_ms;
         response.error = reason.text(permissions);
     }
 
     let differences = differences_summary(&current, &scope, permissions);
-    let is_foreign = current
+    let is_primary_unrelated = current
         .view
         .copies()
         .streams()
         .get(&scope)
         .is_some_and(|stream| stream.is_foreign);
     let mut failure = condition(server, &current, &scope, &status.source, permissions).failure;
-    // If some ACL rows here differ from the primary's, that is normally not reported as a failure
-    // of replication. But `is_foreign` means that the primary is an unrelated cluster, which has no
-    // history in common with this datacenter. In that case, report the differing rows as a failure.
-    if failure.is_none() && is_foreign {
+    // Differing ACL rows count as a failure of replication only if the primary is an unrelated
+    // cluster, which has no history in common with this datacenter.
+    if failure.is_none() && is_primary_unrelated {
         failure = differences.clone();
     }
     set_error(&mut response, failure, differences);
     response
 }
 
-/// Fills in the error text and the time of the last error in `status`.
-///
-/// `failure` is the reason why ACL replication is failing right now, if it is. `differences`
-/// describes the ACL rows that differ from the primary's, and becomes the error text if there is no
-/// failure.
+/// Sets the error text of `status` to the current `failure` of ACL replication, or else to the
+/// description of the `differences` from the primary's rows.
 ///
 /// Clients assume that replication works if its last success is more recent than its last error. So
-/// this function adjusts the time of the last error: it is at or after the last success if
-/// replication is failing, and before the last success otherwise.
+/// the time of the last error is moved to match: to at least that of the last success if there is a
+/// failure, and to before it otherwise.
 fn set_error(status: &mut ReplicationStatus, failure: Option<String>, differences: Option<String>) {
     if let Some(reason) = failure {
         status.last_error_ms = status.last_error_ms.max(status.last_success_ms);

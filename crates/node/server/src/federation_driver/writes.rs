@@ -41,9 +41,8 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
     if matches!(command, Command::Acl(_)) {
         return true;
     }
-    // KV keys that are replicated from another datacenter are read-only here. So if there are any,
-    // the command must be checked for writes to them. Session and catalog commands need no check,
-    // because they do not name any keys.
+    // KV keys that are replicated from another datacenter are read-only here, so a command that may
+    // write keys must be checked.
     let may_write_keys = !matches!(command, Command::Session(_) | Command::Catalog(_));
     let has_replicated_keys = || !state(server).settings.load().key_sources.is_empty();
     if may_write_keys && has_replicated_keys() {
@@ -78,30 +77,23 @@ pub async fn write(
         if let Some(method) = deleted_auth_method(&command, &outcome)
             && let Some(remaining) = await_token_deletion(server, method, until).await
         {
-            // The write has deleted an auth method in this datacenter. The global tokens that the
-            // method issued keep working until the primary datacenter has deleted them too, and
-            // that has not happened in time. Return an error, so that the caller does not assume
-            // that the tokens are revoked.
+            // The deleted auth method's global tokens still work, because the primary has not
+            // deleted them in time. Fail, so that the caller does not assume they are revoked.
             return Ok(refused(remaining.to_string()));
         }
         let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else {
             return Ok(outcome);
         };
         match sender {
-            // A secondary datacenter has forwarded the write to us, but we are not the primary.
-            // Return the refusal, which names the primary. The secondary then sends the write there
-            // itself.
+            // The refusal names the primary, so the secondary can send the write there itself.
             WriteSender::Secondary => return Ok(outcome),
-            // The write was refused by a datacenter that is not the primary, probably because the
-            // role is just moving. Most commands can simply be routed again after a pause. But a
-            // command that changes configuration entries was computed from the entries that existed
-            // at the time, and those may have changed since. So return the refusal, which makes the
-            // caller compute the command again.
+            // A change of configuration entries cannot be sent again, because the entries from
+            // which it was computed may have changed. The refusal makes the caller recompute it.
             _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
+            // The role of primary is probably just moving, so route the write again after a pause.
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
-            // Turn the `NotOwner` refusal into a plain error message in two cases. Either the time
-            // for retrying a client's write has run out, or the write was forwarded by an older
-            // version of Tribune, which cannot decode `NotOwner`.
+            // Use a plain error message if the time for retrying a client's write has run out, or
+            // if the sender is too old to decode `NotOwner`.
             WriteSender::Client | WriteSender::EarlierSecondary => {
                 return Ok(refused(format!(
                     "the datacenters disagree about which is the primary, and {primary:?} was \
@@ -137,9 +129,8 @@ async fn attempt(
 ) -> Result<Outcome, ClusterError> {
     let (route, primary) = {
         let current = CurrentContext::of(server);
-        // `route` needs to know whether a row exists only in this datacenter, and never existed in
-        // the one that we replicate from. Replication would never delete that row, so a deletion of
-        // it must be applied here.
+        // Replication does not delete a row that the source datacenter never had. So `route` must
+        // recognise such rows, to have their deletion applied here.
         let is_own = |id: &_| state(server).is_own(&current.view, id);
         (
             route(current.context(), command, &write.caller, &is_own),
@@ -164,20 +155,15 @@ async fn attempt(
     match route {
         Route::Refuse(outcome) => Ok(outcome),
         Route::Here => write_here().await,
-        // The write belongs in the primary datacenter, but another datacenter has already forwarded
-        // it to us. Forwarding it again could send it in a loop. So refuse it, and tell the sender
-        // which datacenter we consider the primary.
+        // Another datacenter has already forwarded this write, and forwarding it again could send
+        // it in a loop. Tell the sender which datacenter we consider the primary.
         _ if sender != WriteSender::Client => Ok(Outcome::Refused(Refusal::NotOwner(primary))),
         Route::Primary => pass_on(server, primary, command, write, origin).await,
         // The write deletes a row that exists here, but that the primary datacenter never had.
-        // Deleting it only in the primary would not remove it here. So delete it locally, and then
-        // tell the primary as well.
         Route::PrimaryAndHere => {
             let outcome = write_here().await?;
-            // The client's write has just deleted a row that existed in this datacenter but not in
-            // the primary. Other secondary datacenters may have that row too. So send the deletion
-            // to the primary, from where replication carries it to them. Ignore an error or a
-            // timeout, because the client gets the result of the local deletion.
+            // Other secondaries may have the deleted row too, so let the primary replicate the
+            // deletion to them. Ignore a failure, because the client gets the local result.
             let _ = timeout(
                 COPY_WAIT_MAX,
                 pass_on(server, primary, command, write, origin),
@@ -248,11 +234,10 @@ async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
 }
 
 /// True if the local `tables` already reflect `change`, which the primary datacenter has applied
-/// with `outcome`. The caller waits until this is true.
+/// with `outcome`.
 ///
-/// `lacks_tokens` means that token replication is off, so this datacenter fetches a token only when
-/// a client uses it here. Waiting for a missing token would then be pointless, so the function
-/// returns true if the changed token is missing.
+/// `lacks_tokens` means that token replication is off. A missing token then counts as copied,
+/// because it is fetched only when a client uses it here, so waiting would be pointless.
 fn is_copied(
     tables: &AclTables,
     change: &AclCommand,

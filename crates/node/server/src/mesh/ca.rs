@@ -36,6 +36,7 @@ use super::{MeshError, MeshHost, ledger, newest_view, promotion, propose};
 /// The burst size of the rate limit for signing certificates, expressed as a time. With a limit of
 /// 50 per second, a burst of one second lets a server sign about 50 certificates at once.
 const BURST: Duration = Duration::from_secs(1);
+/// The maximum length of the name of a service that asks for a certificate.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The CA configuration that an operator has set, or `None` if none is stored.
@@ -149,9 +150,8 @@ pub(super) async fn configure(
 
     let is_key_or_root_changed =
         new.private_key != old.private_key || new.root_cert != old.root_cert;
-    // Build a new CA root only if the operator has changed `PrivateKey` or `RootCert`, and the new
-    // configuration includes a private key. Otherwise keep the current root. A `RootCert` without a
-    // private key cannot get here, because the validation above has refused it.
+    // A new root needs a private key. The validation above has already refused a `RootCert` without
+    // one.
     let root = if is_key_or_root_changed && !new.private_key.is_empty() {
         let active_root = rotation::active_root(&view)?;
         Some(new.new_root(active_root).map_err(|error| failed(&error))?)
@@ -162,7 +162,7 @@ pub(super) async fn configure(
         config: Some(config),
         ..view.mesh_ca().clone()
     };
-    change(server, &view, ca, root).await?;
+    apply_change(server, &view, ca, root).await?;
     if let Some(warning) = CaSettings::warning(&fields) {
         tracing::warn!("{warning}");
     }
@@ -174,7 +174,7 @@ pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
     let view = newest_view(server).await?;
     let settings = rotation_settings(view.mesh_ca(), server.mesh().settings.lifetimes)?;
     let root = settings.new_root(rotation::active_root(&view)?)?;
-    change(server, &view, view.mesh_ca().clone(), Some(root)).await
+    apply_change(server, &view, view.mesh_ca().clone(), Some(root)).await
 }
 
 /// Returns the CA settings for replacing the root by one with a newly generated key.
@@ -198,7 +198,7 @@ fn rotation_settings(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSetting
 
 /// Stores `ca`. If `root` differs from the active root, it is cross-signed and becomes the active
 /// one.
-async fn change(
+async fn apply_change(
     server: &dyn MeshHost,
     view: &View,
     mut ca: MeshCa,
@@ -268,37 +268,36 @@ async fn cross_sign(
     new: &CaRoot,
 ) -> Result<String, MeshError> {
     let signer = signing::authority(old, &old.root_cert).ok();
-    let Some(signature) = signer.and_then(|signer| signer.cross_sign(&new.root_cert)) else {
+    let Some(cross_signed) = signer.and_then(|signer| signer.cross_sign(&new.root_cert)) else {
         // The old root cannot cross-sign the new one, for example because it has expired. Continue
         // with an empty chain.
         return Ok(String::new());
     };
-    let planned = plan_rotation(server, &server.state(), &signature);
+    let planned = plan_rotation(server, &server.state(), &cross_signed);
     let lagging = match planned {
         Ok(chain) => return Ok(chain),
         Err(lagging) => lagging,
     };
-    // The root cannot be replaced yet, because some datacenters are not known to have received the
-    // current root. They might be unable to verify certificates from its replacement. Our
-    // information about them may be outdated, so ask them again and retry.
+    // Some datacenters are not known to have the current root, so they might be unable to verify
+    // certificates from its replacement. That information may be outdated: ask them and retry.
     ledger::survey(server, lagging.0).await?;
     let view = newest_view(server).await?;
-    Ok(plan_rotation(server, &view, &signature)?)
+    Ok(plan_rotation(server, &view, &cross_signed)?)
 }
 
-/// Returns the chain of cross-signed certificates for a new CA root. `signature` is the new root's
+/// Returns the chain of certificates for a new CA root. `cross_signed` is the new root's
 /// certificate as signed by the old root.
 ///
 /// Fails if some datacenters may not have received the current root yet. The error lists them.
 fn plan_rotation(
     server: &dyn MeshHost,
     view: &View,
-    signature: &str,
+    cross_signed: &str,
 ) -> Result<String, LaggingDatacenters> {
     chains::plan_rotation(
         context(server, view),
         &server.wan_datacenters(),
-        signature.to_owned(),
+        cross_signed.to_owned(),
     )
 }
 
@@ -325,24 +324,20 @@ pub(super) async fn store(
 
 /// Returns the cluster's latest state, which contains the CA key and certificates to sign with.
 ///
-/// If this datacenter has just become the primary, this function first makes sure that it has a CA
-/// root of its own. Older versions of Tribune cannot store that change, so this step is put off
-/// until all servers are upgraded. Until then, the datacenter keeps signing with the key that it
-/// used as a secondary.
+/// A datacenter that has just become the primary first gets a CA root of its own. Older versions of
+/// Tribune cannot store that change, so until all servers are upgraded, the datacenter keeps
+/// signing with the key that it used as a secondary.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
     let can_inherit = super::is_primary(server) && view.system().level >= LEVEL_COPIES;
     if !can_inherit {
         return Ok(view);
     }
-    // A secondary datacenter stores the primary's CA roots in `mesh_ca().primary`. This datacenter
-    // is the primary, so if that field is still set, it has only just been promoted. `inherit`
-    // below then takes over the old primary's CA settings and roots, and makes sure that this
-    // datacenter has a root of its own to sign with.
-    let Some(trust) = &view.mesh_ca().primary else {
+    // A primary that still stores the roots of another primary has only just been promoted.
+    let Some(old_primary_trust) = &view.mesh_ca().primary else {
         return Ok(view);
     };
-    promotion::inherit(server, &view, trust).await?;
+    promotion::inherit(server, &view, old_primary_trust).await?;
     Ok(newest_view(server).await?)
 }
 
@@ -366,10 +361,8 @@ fn signing_interval(settings: &CaSettings) -> Duration {
 /// the request would exceed the limit.
 pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
     let interval = signing_interval(&settings(server, &server.state()));
-    // Spread the signing of certificates out to one per `interval` on average, while allowing short
-    // bursts. Think of each signature as taking `interval` to work off: `busy_until` is the time at
-    // which all earlier ones are worked off. A request is refused if that backlog is longer than
-    // `BURST`.
+    // Each signature counts as `interval` of work, and `busy_until` is when all earlier ones are
+    // worked off. Allowing a backlog of up to `BURST` permits short bursts.
     let mut busy_until = server
         .mesh()
         .signing_until
@@ -404,14 +397,9 @@ pub(super) async fn sign_leaf(
     let trust = view.trust();
     check_host_names(&view, service, host_names)?;
 
-    // Choose the CA certificate under which to sign. The private key is that of `local_root` in
-    // every case.
-    //
-    // - The primary datacenter uses its own root certificate.
-    // - A secondary uses the intermediate certificate that the primary has issued for its key. It
-    //   cannot sign without one, because the mesh does not trust a secondary's own root.
-    // - A secondary that was once the primary is an exception. The mesh does trust its root, so it
-    //   uses that root until it receives an intermediate.
+    // Choose the CA certificate under which the key of `local_root` signs. A secondary needs the
+    // intermediate from the primary, because the mesh does not trust its own root. A former
+    // primary's root is still trusted, so it uses that root until it receives an intermediate.
     let current = server.context();
     let signing_certificate = match &view.mesh_ca().primary {
         Some(from_primary) => from_primary.chain.first(),
@@ -510,9 +498,8 @@ pub(super) async fn sign_intermediate(
     request: &[u8],
 ) -> Result<MeshOutcome, MeshError> {
     let view = signing_view(server).await?;
-    // This datacenter has become the primary, but still holds the CA roots of the previous primary
-    // instead of a root of its own. It can create its own root only once all its servers have been
-    // upgraded. Until then, it cannot sign an intermediate certificate.
+    // A newly promoted primary holds the previous primary's roots until all its servers are
+    // upgraded. Only then can it create the root with which to sign an intermediate.
     if view.mesh_ca().primary.is_some() {
         return Err("the new primary has no root yet: all its servers need this version".into());
     }

@@ -2,8 +2,11 @@
 //! certificates, and copies the roots from the primary datacenter. See ADR 30.
 //!
 //! The primary datacenter owns the shared configuration entries, so any other one (a secondary)
-//! forwards writes of them to it. The role of primary can move to another datacenter; a call that
-//! arrives during the move is retried.
+//! forwards writes of them to it. The role of primary can move to another datacenter.
+//!
+//! A request enters at `call`, which retries while that role moves. `carry_out` makes one attempt,
+//! and dispatches by the kind of request. A write of entries then goes to `store`, which validates
+//! it with `check` and commits it with `propose`.
 
 pub(super) mod ca;
 pub(super) mod ledger;
@@ -141,15 +144,12 @@ pub(super) fn call(
     Box::pin(async move {
         let until = Instant::now() + MOVE_WAIT_MAX;
         loop {
-            // Two kinds of calls must be handled by the primary datacenter: writes, and calls
-            // forwarded by another datacenter. Before handling either kind, wait until it is clear
-            // which datacenter is the primary.
+            // Writes and forwarded calls are for the primary datacenter, so wait until it is clear
+            // which datacenter that is.
             if is_passed_on || matches!(call, MeshCall::Write(_)) {
                 server.await_owner(until).await;
             }
-            // A secondary datacenter has forwarded this call to us, but we are not the primary.
-            // Return a `NotPrimary` error. There is no need to retry here, because the secondary
-            // retries when it receives that error.
+            // Do not retry a forwarded call here: the secondary retries when it gets this error.
             if is_passed_on && !is_primary(server) {
                 return not_primary_error(server).into_outcome();
             }
@@ -203,9 +203,8 @@ async fn carry_out(
     }
     let are_all_upgraded = server.await_upgrade().await;
     if !are_all_upgraded {
-        // Either a server runs an older version of Tribune, or the cluster has no leader yet.
-        // `newest_view` fails without a leader, so call it first to return the right error in that
-        // case.
+        // The cause may be a missing leader rather than an older server. `newest_view` returns the
+        // right error in that case.
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }
@@ -264,13 +263,11 @@ fn require_secondary(permissions: &tribune_state::Permissions) -> Result<(), Den
 }
 
 /// Applies a change to configuration entries in this datacenter, which the caller believes to be
-/// the primary.
+/// the primary. Fails with `NotPrimary` if the role has moved meanwhile.
 ///
-/// Another datacenter may have become the primary meanwhile. The state machine normally notices
-/// that, and refuses the write. But a write that would not change our entries may not be proposed
-/// to Raft at all. It would then seem to succeed, although the new primary's entries may differ. So
-/// if nothing was changed and we are not the primary, this function fails with `NotPrimary`. The
-/// caller then sends the write to the new primary.
+/// The state machine normally detects that move. But a write that changes nothing here may not be
+/// proposed at all, and would seem to succeed although the new primary's entries may differ. So
+/// this function checks that case itself.
 async fn store_as_primary(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,
@@ -366,10 +363,8 @@ async fn check(
     };
     let domain = &server.mesh().settings.domain;
     let datacenters = server.datacenter_names();
-    // Refuse the write if it gives an ingress gateway a host name of the cluster's servers. The
-    // name would end up in the gateway's certificate, and let the gateway impersonate a server.
-    // `check_hosts` looks only at the names that the write adds, so it needs the existing
-    // configuration entries.
+    // Refuse to give an ingress gateway a host name of the cluster's servers, because its
+    // certificate would let it impersonate a server. Only names that the write adds are checked.
     for row in command.iter().flat_map(|command| &command.put) {
         gateway::check_hosts(server.state().entries(), row, domain, &datacenters)
             .map_err(|error| error.to_string())?;
@@ -445,9 +440,8 @@ async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
         .answer()
         .at;
     let view = server.state();
-    // The consistent read above normally waits until this server has caught up with the leader. But
-    // a follower that lags far behind lets the leader answer instead, so `view` may still lack
-    // acknowledged writes. In that case, report that this server cannot keep up.
+    // A follower that lags far behind lets the leader answer the consistent read instead of
+    // catching up, so `view` may still lack acknowledged writes.
     if view.at() < newest_position {
         return Err(ClusterError::Overloaded);
     }

@@ -75,11 +75,11 @@ pub(crate) async fn obstacles(
     caller: &Caller,
     is_planned: bool,
 ) -> Vec<String> {
-    let replication = server.context();
-    if replication.context().is_primary() || !server.mesh().settings.is_enabled {
+    let current = server.context();
+    if current.context().is_primary() || !server.mesh().settings.is_enabled {
         return Vec::new();
     }
-    let primary = replication.context().primary();
+    let primary = current.context().primary();
     let fetched = if is_planned {
         ask_primary_for_settings(server, primary, caller).await
     } else {
@@ -96,16 +96,11 @@ pub(crate) async fn obstacles(
         Ok(after) => after,
         Err(error) => return vec![error.to_string()],
     };
-    // If this datacenter becomes the primary, it will inherit the CA settings in `stored_copy`, its
-    // saved copy of the current primary's settings. `primary_settings` was normally just fetched
-    // from the primary, which also updates the copy. But the copy is not updated if a server in
-    // either datacenter runs an older version of Tribune. So if the two differ, the primary's
-    // current settings cannot be inherited.
+    // A promotion inherits only the stored copy of the primary's settings. Fetching the settings
+    // updates that copy, unless a server in either datacenter runs an older version of Tribune.
     let cannot_be_inherited = primary_settings != stored_copy;
-    // An older version of Tribune can read the primary's CA settings, but cannot store them for
-    // this datacenter to inherit when it becomes the primary. Warn the operator that the settings
-    // would be lost. No warning is needed if this datacenter already uses the same certificate
-    // lifetimes and signing rate as the primary.
+    // Nothing is lost if this datacenter already uses the same certificate lifetimes and signing
+    // rate as the primary.
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
@@ -116,11 +111,8 @@ pub(crate) async fn obstacles(
     conflicts
 }
 
-/// Fetches the primary datacenter's CA settings, or returns `None` if that fails.
-///
-/// This also saves the settings, so that this datacenter can inherit them if it becomes the
-/// primary. They are not saved if a server in either datacenter runs a version of Tribune that does
-/// not support that.
+/// Fetches the primary datacenter's CA settings, or returns `None` if that fails. Also stores them
+/// for a later promotion, unless a server in either datacenter is too old to support that.
 async fn ask_primary_for_settings(
     server: &dyn MeshHost,
     primary: &str,
@@ -129,10 +121,8 @@ async fn ask_primary_for_settings(
     if let Ok(shared) = fetch_and_store_settings(server, primary, caller).await {
         return Some(shared);
     }
-    // Fetching the primary's CA settings has failed, perhaps because the primary runs an older
-    // version of Tribune. Fall back to `MeshCall::CaConfig`, which every version understands. There
-    // is no need to inspect the error first: if the primary is unreachable, the fallback simply
-    // fails too.
+    // The primary may run an older version of Tribune, so fall back to `MeshCall::CaConfig`, which
+    // every version understands. If the primary is unreachable, the fallback fails too.
     let outcome = ask_datacenter(server, primary, MeshCall::CaConfig, caller.clone()).await;
     let Ok(MeshOutcome::CaConfig(json)) = outcome else {
         return None;
@@ -144,9 +134,8 @@ async fn ask_primary_for_settings(
     Some(SharedSettings {
         has_own_key: !settings.private_key.is_empty(),
         has_own_root: !settings.root_cert.is_empty(),
-        // `CaSettings::shared` fills in the remaining fields from the primary's CA settings. It
-        // takes a CA root only to compute `has_own_key` and `has_own_root`, which are set above. So
-        // it does not matter which root we pass, and our own is at hand.
+        // Our own root can stand in for the primary's: `shared` uses the root only for the two
+        // fields that are set above.
         ..settings.shared(config, view.connect().active()?)
     })
 }
@@ -188,9 +177,9 @@ fn settings_after_promotion(
         config.insert(name.to_owned(), value);
     }
     config.sort_keys();
-    let configured_lifetimes = server.mesh().settings.lifetimes;
-    let settings = CaSettings::parse(&config, configured_lifetimes)?;
-    match settings.check(configured_lifetimes) {
+    let file_lifetimes = server.mesh().settings.lifetimes;
+    let settings = CaSettings::parse(&config, file_lifetimes)?;
+    match settings.check(file_lifetimes) {
         Ok(()) => {
             after.config = Some(config);
             after.settings = settings;
@@ -222,30 +211,25 @@ pub(super) async fn inherit(
     if let Some(config) = config {
         mesh_ca.config = Some(Secret::new(Value::from(config).to_string()));
     }
-    // Service certificates that were issued before this datacenter became the primary still depend
-    // on the old CA roots. Record a time by which all those certificates will have expired, so that
-    // the old roots stay trusted until then. For a safety margin, use twice the lifetime of a
-    // service certificate.
+    // Keep the old CA roots trusted until the service certificates from before the promotion have
+    // expired. Twice their lifetime leaves a safety margin.
     let leaves_end_s = context
         .now_s
         .saturating_add_unsigned(2 * context.service_life.as_secs());
     mesh_ca.earlier_leaves_end_s = mesh_ca.earlier_leaves_end_s.max(leaves_end_s);
 
-    // This datacenter has just become the primary, and a primary signs certificates with a CA root
-    // of its own. `successor` describes the root to create as a replacement for the old primary's.
-    // It is `None` if this datacenter was the primary before, and the mesh still trusts its root
-    // from that time.
+    // Create the root that replaces the old primary's. There is no `successor` if this datacenter
+    // was the primary before, and the mesh still trusts its root from that time.
     let mut new_root = None;
     if let Some(successor) = promotion::successor(context)
         && let Some(old_primary_root) = our_trust.active()
     {
         let local_root = rotation::active_root(view)?;
-        let life = settings.lifetimes.root;
         new_root = Some(signing::promoted_root(
             local_root,
             successor.name,
             &old_primary_root.root_cert,
-            life,
+            settings.lifetimes.root,
         )?);
         mesh_ca.cross_signed = successor.cross_signed;
     }
@@ -259,10 +243,8 @@ pub(super) async fn inherit(
         change.into(),
         our_trust.roots.clone(),
     ));
-    // The command makes this datacenter, as the new primary, take over the CA roots and settings of
-    // the previous primary. It has no effect if a concurrent write has changed the CA. In that
-    // case, the next call of `ca::signing_view` tries again, unless the concurrent write has
-    // already completed the takeover.
+    // The takeover has no effect if a concurrent write has changed the CA. The next call of
+    // `ca::signing_view` then tries again, unless that write has completed the takeover.
     let is_stored = propose(server, command).await?;
     if is_stored {
         tracing::info!("this datacenter is now the primary, so its root signs for the mesh");

@@ -62,9 +62,8 @@ pub fn run(server: Server) -> Task {
             };
             let failing_since = mesh.set_root_error(failure.clone());
             let (Some(reason), Some(failing_since)) = (failure, failing_since) else {
-                // The CA roots were updated successfully. In a secondary datacenter,
-                // `update_roots_and_wait` has already waited for the next change. In the primary it
-                // returns at once, so wait here to avoid a busy loop.
+                // The update has succeeded. In a secondary, it has already waited for the next
+                // change. In the primary it returns at once, so wait here to avoid a busy loop.
                 last_logged.clear();
                 if is_primary {
                     let _ = tokio::time::timeout(QUIET_TIME_MAX, primary_changes.changed()).await;
@@ -90,10 +89,8 @@ pub fn run(server: Server) -> Task {
 /// that a newly promoted primary has a root of its own.
 async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
-        // A secondary datacenter stores the primary's CA roots in `mesh_ca().primary`. This
-        // datacenter is the primary, so if that field is still set, it has only just been promoted.
-        // A primary must sign with a CA root of its own. Call `signing_view`, which creates that
-        // root if it is missing.
+        // A primary that still stores the roots of another primary has only just been promoted.
+        // `signing_view` creates the root of its own that it needs.
         let was_promoted = server.view().mesh_ca().primary.is_some();
         if was_promoted {
             ca::signing_view(server).await?;
@@ -110,28 +107,28 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
     let primary_name = context.primary().to_owned();
     let token = context.token();
     let link = server.link(&primary_name).await?;
-    let trust = link.read(query::trust(), Read::of(&token)).await?;
-    // Ask the primary which datacenters have received its active CA root. A datacenter that has
-    // just become the primary creates a new root. We must not sign certificates under that root
-    // until the other datacenters have it, or they could not verify them. Only our leader decides
-    // when to switch to the new root, so followers need not ask.
+    let primary_trust = link.read(query::trust(), Read::of(&token)).await?;
+    // Ask the primary which datacenters have its active CA root, because the others could not
+    // verify certificates under it. Only the leader switches roots, so followers need not ask.
     let report = if context.is_leader {
         ledger::copy_from_primary(server, &primary_name, &token).await
     } else {
         None
     };
-    // As a secondary datacenter, we sign with an intermediate certificate under the primary's CA
-    // root. `report` lists the datacenters that lack the primary's active root, and so might be
-    // unable to verify our certificates. There is no report if this server is a follower, or if the
-    // primary has not answered. To be safe, assume in that case that some datacenter lacks the
-    // root.
-    let may_be_lagging = report.is_none_or(|report| {
+    // Without a report, assume to be safe that some datacenter lacks the primary's active root.
+    let others_may_lack_root = report.is_none_or(|report| {
         !report
             .lagging_except(&server.mesh().settings.datacenter)
             .is_empty()
     });
-    if let Some(wanted) =
-        wanted_trust(server, &primary_name, &token, &trust, may_be_lagging).await?
+    if let Some(wanted) = wanted_trust(
+        server,
+        &primary_name,
+        &token,
+        &primary_trust,
+        others_may_lack_root,
+    )
+    .await?
     {
         let view = server.view();
         let ca = MeshCa {
@@ -141,12 +138,11 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
         let new_own_root = None;
         ca::store(server, &view, ca, new_own_root).await?;
     }
-    // The CA roots are up to date, so clear any error that an earlier attempt has left in the
-    // replication status. The caller clears it too, but only after this function returns. The code
-    // below waits for the next change of the CA, so operators would see an outdated error for up to
-    // a minute.
+    // Clear an earlier error now. The caller clears it only after the wait below, so operators
+    // would see an outdated error for up to a minute.
     server.mesh().set_root_error(None);
 
+    // Wait until the local state or the primary's roots change.
     let inputs = UpdateInputs {
         ca_index: server.view().connect().index,
         primary: primary_name.clone(),
@@ -161,9 +157,9 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
     // Pause for as long as the update took, up to `INTERVAL`, so that frequent changes do not keep
     // this task busy.
     sleep(began.elapsed().min(INTERVAL)).await;
-    let max = comparison_interval(server, &trust);
+    let max = comparison_interval(server, &primary_trust);
     let wait = Some(Wait {
-        index: trust.shared().answer().index,
+        index: primary_trust.shared().answer().index,
         max,
     });
     tokio::select! {
@@ -211,16 +207,14 @@ impl UpdateInputs {
 /// Returns the CA roots that this secondary datacenter must trust and the certificate chain that it
 /// must sign with, or `None` if both are already stored.
 ///
-/// Pass true for `may_be_lagging` if another datacenter may still lack the primary's active root.
-/// This matters after a different datacenter has become the primary and created a new root.
-/// Certificates under that root can be verified only by those who have it, so we keep signing with
-/// our old chain for the time being.
+/// `others_may_lack_root` says that another datacenter may still lack the primary's active root. It
+/// could not verify certificates under a newly promoted primary's root, so we keep our old chain.
 async fn wanted_trust(
     server: &Server,
     primary_name: &str,
     token: &Caller,
     primary_trust: &Trust,
-    may_be_lagging: bool,
+    others_may_lack_root: bool,
 ) -> Result<Option<Trust>, MeshError> {
     let current = CurrentContext::of(server);
     let view = current.context().view;
@@ -229,12 +223,13 @@ async fn wanted_trust(
         return Err("the primary datacenter has no root yet".into());
     }
 
-    // A secondary datacenter signs with a certificate chain that must lead to one of the primary's
-    // CA roots. If its existing chain is still usable with the primary's current roots, `reusable`
-    // holds that chain and those roots. Otherwise `reusable` is `None`, and a new intermediate
-    // certificate is needed.
-    let reusable_chain =
-        chains::reusable_chain(ca::context(server, view), primary_trust, may_be_lagging);
+    // Our existing certificate chain can be reused if it still leads to one of the primary's CA
+    // roots. Otherwise a new intermediate certificate is needed.
+    let reusable_chain = chains::reusable_chain(
+        ca::context(server, view),
+        primary_trust,
+        others_may_lack_root,
+    );
     let reusable = reusable_chain.map(|chain| Trust {
         roots: primary_trust.roots.clone(),
         chain,
@@ -256,17 +251,13 @@ async fn wanted_trust(
         return Ok(reusable);
     }
 
-    // Ask the primary for a new intermediate certificate. Either we have none that works with the
-    // primary's current CA roots, or ours is not valid yet because the primary's clock was ahead
-    // when it signed. If that clock has since been corrected, a new certificate is valid at once.
-    // Only the leader reaches this point.
+    // Ask the primary for a new intermediate certificate: ours is missing, does not fit the
+    // primary's current roots, or is not valid yet.
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    // The code below asks the primary to sign our intermediate CA certificate, and stores the
-    // primary's roots along with it. A primary that is handing its role over to us may refuse to
-    // sign. If we have never had the mesh's roots, we must store them despite that refusal. Without
-    // them, this datacenter would start a new trust domain once it is the primary.
+    // True if this datacenter is taking over as the primary, but has never had the mesh's roots,
+    // for example because it has lost its data.
     let is_promoted_without_roots = view
         .copies()
         .ownership()
@@ -274,10 +265,8 @@ async fn wanted_trust(
         && view.mesh_ca().primary.is_none()
         && !current.context().was_primary();
     match ask_primary(server, primary_name, call, token.clone()).await {
-        // The stored intermediate certificate has a start date in the future, which happens if the
-        // primary's clock was ahead when it signed. That is why we asked the primary for a new
-        // certificate. But the new one starts in the future too, so it is no better. Keep the
-        // stored one.
+        // Like the stored intermediate certificate, the new one is not valid yet. It is no better,
+        // so keep the stored one.
         Ok(MeshOutcome::Signed { pem, .. })
             if is_stored && ca::context(server, view).is_early(&pem) =>
         {
@@ -291,10 +280,8 @@ async fn wanted_trust(
             }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
-        // This datacenter is about to become the primary, but does not have the mesh's CA roots,
-        // for example because it has lost its data. The old primary has already stepped down, so it
-        // refuses to sign an intermediate certificate for us. Store the old primary's roots anyway,
-        // with an empty chain. Without those roots, this datacenter would start a new trust domain.
+        // The old primary has stepped down, and refuses to sign. Store its roots anyway, with an
+        // empty chain, or this datacenter would start a new trust domain once it is the primary.
         Err(MeshError::NotPrimary(_)) if is_promoted_without_roots => Ok(Some(Trust {
             chain: Vec::new(),
             roots: primary_trust.roots.clone(),

@@ -1,8 +1,11 @@
 //! Accepts connections on the server port. This server receives messages on the connections that
 //! other servers dial, and hands the connections of client agents on.
 //!
-//! The dialling side states a connection's purpose as a number during the handshake: messages of a
+//! The dialling side states a connection's purpose in one byte of the handshake: messages of a
 //! server, snapshots, requests of a client agent, or a request for a certificate.
+//!
+//! `ServerPort::serve` enforces the connection limits, and spawns `receive` for each connection.
+//! That performs the handshake, lets `greet` determine the `Work`, and then carries it out.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -50,8 +53,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// key.
 const FIRST_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
-/// In the handshake, the connecting side sends one byte that says what the connection is for. This
-/// value announces a connection that carries Raft's own messages.
+/// The handshake byte for a connection that carries Raft's own messages.
 const CONSENSUS: u8 = Channel::Consensus as u8;
 /// The handshake byte for a connection between servers that carries messages outside Raft, such as
 /// forwarded requests.
@@ -171,9 +173,8 @@ impl ServerPort {
             let _total_permit = limits.total.acquire().await;
             let accepted = self.peers.access.accept(socket).await?;
             self.accepted.incr();
-            // `accept` returns `None` if the peer is a Consul agent. It has then already handed the
-            // connection to the code that speaks Consul's protocol, so there is nothing left to do
-            // here.
+            // `None` means that the peer is a Consul agent. `accept` has already handed its
+            // connection to the code that speaks Consul's protocol.
             let Some(mut open) = accepted else {
                 return Ok(None);
             };
@@ -194,10 +195,9 @@ impl ServerPort {
                 session.while_allowed(Box::pin(receive)).await
             }
             Work::Snapshots => {
-                // Peers normally prove in the handshake that they know the gossip key. Servers that
-                // run Tribune's first version cannot, and are admitted without the proof so that
-                // rolling upgrades work. They also send shorter snapshot requests, so `is_proven`
-                // tells `serve` which format to expect.
+                // Servers of Tribune's first version cannot prove that they know the gossip key,
+                // but are admitted for rolling upgrades. `is_proven` selects their shorter request
+                // format.
                 let serve = self.snapshots.serve(&mut stream, is_proven);
                 session.while_allowed(Box::pin(serve)).await
             }

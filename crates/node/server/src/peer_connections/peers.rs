@@ -27,6 +27,7 @@ use tribune_rpc::{OpenConnection, PortAccess, frame};
 use super::inbox::{Channel, Inbox};
 use super::outbox::Outbox;
 
+/// The other servers to which this one keeps connections.
 pub(super) struct Peers {
     /// The Raft id of this server.
     pub id: u64,
@@ -115,10 +116,10 @@ impl Peers {
         address: &str,
         channel: Channel,
     ) -> io::Result<(u64, OpenConnection)> {
-        let greeting = self.introduction().await;
+        let introduction = self.introduction().await;
         let exchange = async {
             let mut open = connect(&self.access, address, channel as u8).await?;
-            frame::write_frame(&mut open.stream, &greeting).await?;
+            frame::write_frame(&mut open.stream, &introduction).await?;
             let received = self
                 .inbox
                 .read_introduction(channel, &mut open.stream)
@@ -137,10 +138,8 @@ impl Peers {
         let mut old_peers = std::mem::take(&mut *peers);
         for (id, address) in servers {
             let old_peer = old_peers.remove(id);
-            // `is_found` is true if the peer was discovered through the gossip pool. We stay
-            // connected to such a peer even if Raft does not list it, because it may yet join the
-            // cluster. Keep the flag even if the peer's address has changed. `keep_found` later
-            // checks the new address against the gossip pool.
+            // A peer from the gossip pool stays marked as found even if its address has changed.
+            // `keep_found` later checks the new address against the pool.
             let is_found = old_peer.as_ref().is_some_and(|peer| peer.is_found);
             let at_same_address = old_peer.filter(|peer| peer.address == *address);
             let mut peer = at_same_address.unwrap_or_else(|| Peer::dial(self, *id, address));
@@ -152,15 +151,13 @@ impl Peers {
             .snapshot_readers()
             .retain(|id| peers.contains_key(id));
 
-        // Raft has given us a new list of the servers that it needs to reach, and the peers that
-        // remain in `old_peers` are not on it. Stay connected to those that are in the gossip pool
-        // (`is_found`), and drop the others.
+        // Raft does not list the remaining peers. Keep those that are in the gossip pool, because
+        // they may yet join the cluster.
         for (id, mut peer) in old_peers.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // This server was on Raft's previous list of peers (`is_listed`), but is not on the
-                // new one, so Raft has forgotten it. The server is still in the gossip pool, and
-                // may join the cluster again. Raft learns about a server only from the introduction
-                // at the start of a connection, so open a new connection.
+                // Raft has just dropped this server from its list, and forgotten it. Reconnect,
+                // because Raft learns about a server only from the introduction on a new
+                // connection.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }
@@ -247,8 +244,7 @@ impl Peer {
     }
 }
 
-/// Keeps one connection to another server open, and redials it after a failure. Each peer has two
-/// diallers: one for Raft's messages and one for other requests.
+/// Keeps one connection to another server open, and redials it after a failure.
 struct Dialler {
     peers: Arc<Peers>,
     /// The Raft id of the server that should answer at `address`.
@@ -280,12 +276,12 @@ impl Dialler {
         let address = self.address.as_str();
         // Each peer has two connections. Only the one for Raft's messages is logged, so that each
         // event appears once.
-        let is_reported = self.channel == Channel::Consensus;
+        let should_log = self.channel == Channel::Consensus;
         let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {
             let error = match self.peers.introduce(address, self.channel).await {
                 Ok((id, open)) if id == self.expected_id => {
-                    if is_reported {
+                    if should_log {
                         // The log line has the field `tls` only if the connection uses TLS.
                         let tls = open.stream.certificates().map(|_| true);
                         tracing::info!(address, tls, "connected to a server");
@@ -297,7 +293,7 @@ impl Dialler {
                     if connected_at.elapsed() > RETRY_DELAY_MAX {
                         retry = Retry::new(RETRY_DELAY_MAX);
                     }
-                    if is_reported {
+                    if should_log {
                         tracing::info!(address, %error, "lost the connection to a server");
                     }
                     error
@@ -308,7 +304,7 @@ impl Dialler {
                 }
                 Err(error) => error,
             };
-            sleep(retry.failed(address, &error, is_reported)).await;
+            sleep(retry.failed(address, &error, should_log)).await;
         }
     }
 

@@ -2,7 +2,9 @@
 //!
 //! A copy resumes after a broken connection. A request contains the index and the term of the
 //! snapshot, an offset, and the Raft id of the requesting server. The answer contains the length of
-//! the file and the bytes from that offset, or is empty if the file no longer exists.
+//! the file and the bytes from that offset, or is empty if the file no longer exists. Tribune's
+//! first version omits the Raft id. It is recognised by `is_proven` being false, because only that
+//! version does not prove in the handshake that it knows the gossip key.
 //!
 //! Invariants: only a member to which this server has offered a snapshot can fetch one. The disk is
 //! used only on threads for blocking work, and by one of them at a time.
@@ -107,11 +109,8 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Answers requests for parts of snapshots until the connection closes.
-    ///
-    /// `is_proven` is true if the other server proved in the handshake that it knows the gossip
-    /// key. Only older versions of Tribune skip that proof, and they also use a shorter request
-    /// format.
+    /// Answers requests for parts of snapshots until the connection closes. `is_proven` is false if
+    /// the other server runs Tribune's first version, which sends shorter requests.
     pub async fn serve(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -128,14 +127,11 @@ impl SnapshotTransfers {
             let index = request.try_get_u64_le()?;
             let term = request.try_get_u64_le()?;
             let offset = request.try_get_u64_le()?;
-            // Only a server to which we have offered a snapshot may copy one. The last field of the
-            // snapshot request is the Raft id of the server that is asking.
+            // Only a server to which we have offered a snapshot may copy one.
             let may_copy = match request.try_get_u64_le() {
                 Ok(requester) => self.access.snapshot_readers().contains(&requester),
-                // A server that runs Tribune's first version does not send its Raft id. So we
-                // cannot check that it is one of the servers that Raft has told to fetch our
-                // snapshot. It must still be able to catch up, so allow the request if Raft has
-                // told any server to do so.
+                // Tribune's first version sends no Raft id, but must still be able to catch up. So
+                // allow the request if a snapshot was offered to any server.
                 Err(_) => !self.access.snapshot_readers().is_empty(),
             };
             let read = move |disk: &mut dyn Disk| {
@@ -225,10 +221,6 @@ impl SnapshotTransfers {
         offset: u64,
     ) -> Result<SnapshotPart, FetchError> {
         let RemoteSnapshot { index, term, .. } = snapshot;
-        // `is_proven` is true if the other server has proved in the handshake that it knows the
-        // gossip key. With a wrong key, connecting fails. So false means that the server runs
-        // Tribune's first version, which is exempt from the proof. That version expects a shorter
-        // request, so the code below uses `is_proven` to choose the format.
         let OpenConnection {
             stream, is_proven, ..
         } = match connection {
@@ -243,9 +235,8 @@ impl SnapshotTransfers {
         for number in [index, term, offset, self.raft_id] {
             request.put_u64_le(number);
         }
-        // `is_proven` is false if the other server could not prove that it knows the gossip key,
-        // which means that it runs Tribune's first version. That version does not expect our Raft
-        // id at the end of the request, so cut the id off.
+        // Cut off our Raft id if the other server runs Tribune's first version, which does not
+        // expect it.
         request.truncate(request_bytes(*is_proven));
 
         let exchange = async {

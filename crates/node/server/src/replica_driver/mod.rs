@@ -23,7 +23,7 @@ use tribune_replica::blocking_reads::{Priority, ServerAccess as _};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::{
     ConfirmedRead, Effect, HandOver, INPUTS_PER_STEP_MAX, Input, MemberNames, Notice, Proposal,
-    Replica, RequestId, SignalOutcome, SnapshotOrder, StateUpdate, blocking_reads, boot,
+    Replica, RequestId, Role, SignalOutcome, SnapshotOrder, StateUpdate, blocking_reads, boot,
 };
 use tribune_state::cluster_settings::Mode;
 use tribune_state::{Event, Outcome, View};
@@ -94,12 +94,12 @@ impl Requests {
                 }
             }));
         } else if let Some((client, result)) = self.answers.pop() {
-            // Sending fails only if the client has disconnected, which needs no handling.
             let _ = client.send(result);
         }
     }
 }
 
+/// Sends `result` to the client that waits for the answer to `request`, if there is one.
 fn respond<T>(
     waiting: &mut HashMap<RequestId, Responder<T>>,
     request: RequestId,
@@ -246,45 +246,43 @@ impl<D: Disk + Clone + 'static> Driver<D> {
                     let _ = disk_thread.send(DiskJob::Log(LogJob::Compact(through)));
                 }
             }
-            Effect::Role(role) => {
-                let before = self.shared.set_role(role);
-                if role.is_leader && !before.is_leader {
-                    tracing::info!(term = role.term, "this server is now the leader");
-                } else if before.is_leader && !role.is_leader {
-                    tracing::warn!(
-                        term = role.term,
-                        "another server is now the leader, or there is none"
-                    );
-                }
-                blocking_reads::role_changed(&*self.shared, &before, |waker, woken| {
-                    // Sending fails only if the client has disconnected, which needs no handling.
-                    let _ = waker.send(woken);
-                });
-                self.meter.role(&before, &role);
-            }
+            Effect::Role(role) => self.change_role(role),
             Effect::Stop(fatal) => return Err(fatal.into()),
         }
         Ok(None)
     }
 
+    /// Publishes this server's new Raft role, and logs a gain or loss of leadership.
+    fn change_role(&mut self, role: Role) {
+        let before = self.shared.set_role(role);
+        if role.is_leader && !before.is_leader {
+            tracing::info!(term = role.term, "this server is now the leader");
+        } else if before.is_leader && !role.is_leader {
+            tracing::warn!(
+                term = role.term,
+                "another server is now the leader, or there is none"
+            );
+        }
+        blocking_reads::role_changed(&*self.shared, &before, |waker, woken| {
+            // Sending fails only if the client has disconnected, which needs no handling.
+            let _ = waker.send(woken);
+        });
+        self.meter.role(&before, &role);
+    }
+
     /// Makes a new state visible to readers, and wakes the queries that wait for its changes.
     fn publish(&mut self, published: StateUpdate) {
         let previous = self.shared.view();
-        // `previous` is the cluster state that is being replaced. If dropping it may free a
-        // complete copy of the state, which is slow, it is dropped on another thread below. One
-        // such case is the restore of a backup, which builds up a second complete state. When that
-        // restore ends or is replaced by another, `previous` may hold the last reference to that
-        // second state.
+        // Restoring a backup builds up a second complete state. When that restore ends or is
+        // replaced by another, `previous` may hold the last reference to that state.
         let restore_id = |view: &View| view.restore_progress().map(|progress| progress.id);
         let may_free_whole_state = published.events.contains(&Event::Reset)
             || restore_id(&previous) != restore_id(&published.view);
         if published.events.contains(&Event::Restored) {
             tracing::info!("restored a backup");
         }
-        // In the mode `Withdrawn`, this cluster leaves the datacenter to Consul's servers, and
-        // refuses reads that need current data. Detect the switch to that mode, so that the code
-        // below can wake all blocking queries. Otherwise they would keep waiting here for changes
-        // that happen only in Consul.
+        // A withdrawn cluster leaves the datacenter to Consul's servers. Its blocking queries must
+        // be woken, or they would keep waiting here for changes that happen only in Consul.
         let is_withdrawn = |view: &View| view.mode() == Some(Mode::Withdrawn);
         let has_just_withdrawn = is_withdrawn(&published.view) && !is_withdrawn(&previous);
 
@@ -303,9 +301,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         }
     }
 
-    /// Hands a batch of log entries to the disk thread, and returns `None`. If this server runs
-    /// without a disk, there is nothing to write, so this instead returns an `Input::Log` event
-    /// that tells the replica that the batch is stored.
+    /// Hands a batch of log entries to the disk thread, and returns `None`. A server without a disk
+    /// has nothing to write, so it returns the input that reports the batch as stored.
     fn append(&mut self, batch: Batch) -> Option<Input> {
         self.meter
             .dispatched(&batch, self.disk.is_some(), self.clock.now());
@@ -344,11 +341,11 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         });
     }
 
-    /// Writes a snapshot on a new thread and returns `None`. That thread later queues a message
-    /// that tells the Raft core whether the write has succeeded.
+    /// Writes a snapshot on a new thread, which later queues an input with the result for the
+    /// replica.
     ///
-    /// If no thread runs, this function returns that message itself. The message reports success if
-    /// the server has no disk and so nothing to write, and failure if the thread cannot be started.
+    /// Returns that input at once if no thread runs: a success if the server has no disk and so
+    /// nothing to write, or a failure if the thread cannot be started.
     fn start_snapshot(&self, order: SnapshotOrder) -> Option<Input> {
         let index = order.index;
         let Some((disk, _)) = &self.disk else {
@@ -365,8 +362,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
                     tracing::info!(index, "wrote a snapshot");
                     ReplicaJob::Input(input)
                 }
-                // Writing the snapshot has failed, but can be retried. `input` is the message that
-                // reports the failure to the server's Raft core, which tries again later.
+                // This failure is not fatal. `input` reports it to the replica, which tries again
+                // later.
                 Ok((input, Some(error))) => {
                     tracing::warn!(%error, index, "could not write a snapshot; trying again later");
                     ReplicaJob::Input(input)

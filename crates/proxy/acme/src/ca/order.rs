@@ -47,19 +47,13 @@ pub(crate) async fn place(
             Ok(order) => return Ok(order),
             Err(error) => error,
         };
-        // If the `replaces` field may have caused the error, order again without it. There are
-        // three cases:
-        // - The CA does not support the field.
-        // - The CA has created the order but ignored the field, which the ACME library treats as an
-        //   error.
-        // - The CA refuses, perhaps because another order already replaces the same certificate.
+        // Order again without the `replaces` field if it may have caused the error. The CA may also
+        // refuse the field, perhaps because another order already replaces that certificate.
         //
-        // The library's error does not include the HTTP status, so take it from the transport.
+        // The ACME library's error has no HTTP status, so take it from the transport.
         let status = transport.last_response().status;
         let lacks_feature = matches!(error, Error::Unsupported(_));
-        // The `replaces` field of an order tells the CA which certificate is being renewed. If the
-        // CA ignores the field, it creates the order (status 201), but the ACME library still
-        // returns an error. Recognise that case, so that we order again without the field.
+        // If the CA creates the order but ignores the field, the ACME library returns an error.
         let has_ignored_field = status == StatusCode::CREATED;
         let is_about_field = lacks_feature || has_ignored_field || is_permanent_refusal(status);
         if !is_about_field {
@@ -148,9 +142,8 @@ pub(crate) async fn request_validation(
     kind: ChallengeKind,
 ) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
-    // The caller has already fetched this authorization through this module's function `challenge`,
-    // and would have stopped on an error. So no error needs reporting here. `order` has cached the
-    // authorization, so this sends no request.
+    // The function `challenge` has already fetched this authorization and reported any error.
+    // `order` has cached the authorization, so this sends no request.
     let Some(Ok(mut authorization)) = authorizations.next().await else {
         return Ok(());
     };

@@ -26,14 +26,15 @@ use crate::error::AcmeError;
 /// orders.
 const SESSION_TTL: Duration = Duration::from_secs(10);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(3);
-/// How many times in a row the task may fail to renew its session or write its KV key before it
-/// reports an error. A few failures are normal just after a start. Creating a session requires a
-/// registered node and a leader, and both take a moment. A missing permission is reported at once.
+/// How many failures in a row to hold the KV key go unreported. A few are normal just after a
+/// start, because creating a session requires a registered node and a leader. A missing permission
+/// is reported at once.
 const QUIET_FAILURES_MAX: u32 = 2;
 /// The timeout for the request that destroys a session. It lets the load balancer shut down
 /// promptly even if no Tribune server is reachable.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// The handle of a KV key that is tied to a session, and so disappears when this balancer stops.
 pub(crate) struct HeldKey {
     cluster: Cluster,
     /// The value that the key should have, or `None` if the key should not exist.
@@ -42,14 +43,12 @@ pub(crate) struct HeldKey {
     task: JoinHandle<()>,
 }
 
-/// A `HeldKey` is a KV key that is tied to a session, so that it disappears when this load balancer
-/// stops. This is the result of the last attempt to renew that session and to make sure that the
-/// key exists.
+/// The result of the last attempt to renew a `HeldKey`'s session and to make sure that its KV key
+/// exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyStatus {
     session: Option<String>,
-    /// True if the most recent attempt to renew the session and to check or write its KV key
-    /// succeeded.
+    /// True if the last attempt to renew the session and to check or write its KV key succeeded.
     is_current: bool,
     /// The error that keeps the background task from renewing its session or writing its KV key.
     /// This is set only after several failures in a row, or at once if an operator must fix the
@@ -131,9 +130,8 @@ impl Drop for HeldKey {
     }
 }
 
-/// The background task of a `HeldKey`, a KV key that exists only while this load balancer runs. The
-/// task writes the key under a session, and keeps renewing that session so that the servers do not
-/// delete the key.
+/// The background task of a `HeldKey`. It writes the KV key under a session, and keeps renewing
+/// that session so that the servers do not delete the key.
 struct Holder {
     cluster: Cluster,
     folder: String,
@@ -189,8 +187,6 @@ impl Holder {
             } else {
                 self.retry_pause(failures)
             };
-            // Wait before the next renewal or retry, but continue at once if `HeldKey::set` is
-            // given a new value.
             tokio::select! {
                 () = sleep(pause) => {}
                 Ok(()) = values.changed() => {}
@@ -221,20 +217,16 @@ impl Holder {
         let id = match session.clone() {
             Some(id) if self.renew(&id).await? => id,
             _ => {
-                // There is no session, or it has expired, so create a new one. Clear `session`
-                // first, so that an expired id is not kept if the creation fails.
-                //
-                // Also reset `is_written`. The KV key for `value` is named after the session, so
-                // the value must be written again under the new name.
+                // Clear `session` first, so that an expired id is not kept if creating a new one
+                // fails. The KV key is named after the session, so it must be written again.
                 *session = None;
                 is_written = false;
                 session.insert(self.create().await?).clone()
             }
         };
         let key = format!("{}{id}", self.folder);
-        // The value has already been written to the KV key `key`, but somebody may have deleted
-        // that key since. Check that the key still exists and is locked by our session. Write it
-        // again only if the check fails, because every write adds an entry to the Raft log.
+        // Somebody may have deleted the KV key since we wrote it. Check that before writing it
+        // again, because every write adds an entry to the Raft log.
         if is_written {
             let checked = self.cluster.commit(&[txn::check_session(&key, &id)]).await;
             if checked.is_ok() {

@@ -40,9 +40,8 @@ const KEPT_DAYS: u64 = 30;
 /// The time is short, because nothing else keeps such keys from piling up. The weekly limit on new
 /// host names (`acme.max_new_certificates`) does not count the names that the CA has refused.
 const FAILED_KEPT_DAYS: u64 = 1;
-/// The certificate and the other KV keys of an unused host name are deleted some time after the
-/// certificate expires. A wrong wall clock could make that happen too early. So a load balancer
-/// must also have seen the name's `NameRecord` stay unchanged for this long on its monotonic clock.
+/// Before deleting an unused host name's KV keys, a load balancer must have seen its record stay
+/// unchanged for this long on the monotonic clock. This guards against a wrong wall clock.
 const UNCHANGED_BEFORE_DELETION_MS: u64 = DAY_MS;
 
 /// Everything that a load balancer needs to decide which certificates to order, renew or delete
@@ -58,9 +57,7 @@ pub(crate) struct PlanInput<'a> {
     pub observations: &'a Observations,
 }
 
-/// What this load balancer knows from its own observation rather than from the KV store, such as
-/// its open ports and the host names that clients have requested from it. This affects when it
-/// orders or deletes certificates.
+/// What this load balancer knows from its own observation rather than from the KV store.
 #[derive(Default)]
 pub(crate) struct Observations {
     /// The ports of this balancer's HTTP and HTTPS listeners.
@@ -68,9 +65,8 @@ pub(crate) struct Observations {
     /// The host names that a client has requested in a TLS handshake since the last attempt to
     /// order their certificate.
     pub visited: BTreeSet<String>,
-    /// The KV store has a record of the certificate orders for each host name. This is how long
-    /// this load balancer has seen each record stay unchanged. The timestamps inside a record may
-    /// come from a wrong clock, so backoffs and deletions also take these ages into account.
+    /// How long this load balancer has seen each host name's record stay unchanged. Backoffs and
+    /// deletions take this into account, because a record's timestamps may come from a wrong clock.
     pub ages: Ages,
 }
 
@@ -86,7 +82,7 @@ impl Observations {
     }
 }
 
-/// An action for one host name. The variants are declared from the most to the least urgent.
+/// A piece of work for one host name. The variants are declared from the most to the least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     /// Releases the KV lock on the host name's certificate order, which this load balancer still
@@ -102,10 +98,10 @@ pub(crate) enum Step {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan<'a> {
-    /// The actions that are due, each with its host name, and with the most urgent first. The
+    /// The steps that are due, each with its host name, and with the most urgent first. The
     /// caller skips the host names on which it is already working.
     pub steps: Vec<(Step, &'a str)>,
-    /// When the earliest future action becomes due, or `None` if none is scheduled.
+    /// When the earliest future step becomes due, or `None` if none is scheduled.
     pub wake_ms: Option<u64>,
 }
 
@@ -121,7 +117,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Returns the actions that are due at `now_ms`, and the time at which to plan again.
+/// Returns the steps that are due at `now_ms`, and the time at which to plan again.
 pub(crate) fn plan<'a>(input: &PlanInput<'a>, now_ms: u64) -> Plan<'a> {
     let mut plan = Plan::default();
     for (name, lock) in &input.snapshot.orders {
@@ -136,7 +132,7 @@ pub(crate) fn plan<'a>(input: &PlanInput<'a>, now_ms: u64) -> Plan<'a> {
     plan
 }
 
-/// Adds the actions that get or renew the certificates of the wanted host names.
+/// Adds the steps that get or renew the certificates of the wanted host names.
 fn plan_orders<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
     let PlanInput {
         wanted,
@@ -188,8 +184,8 @@ fn plan_deletions<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
         let is_abandoned =
             has_expired && observations.ages.age_ms(name) >= UNCHANGED_BEFORE_DELETION_MS;
         let is_in_use = wanted.contains(name) || snapshot.orders.contains_key(name);
-        // Load balancers order certificates only for valid DNS names. So if `name` is not a valid
-        // DNS name, its KV keys were not written for one of our orders, and are left alone.
+        // KV keys under an invalid DNS name were not written for one of our orders, so leave them
+        // alone.
         if is_abandoned && !is_in_use && is_dns_name(name) {
             plan.add(Step::Forget, name, deletion_time_ms(&record.value), now_ms);
         }

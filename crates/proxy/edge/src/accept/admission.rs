@@ -1,6 +1,10 @@
 //! Turns a new connection into a session. This reads the PROXY protocol header, if one is expected,
 //! and performs the TLS handshake unless the route passes TLS through to the instance.
 //!
+//! A listener may require TLS (`has_tls`), and may serve only TCP routes and no HTTP (`is_tcp`).
+//! With TLS, `admit_with_tls` picks the route by server name, and ends in `pass_through` or
+//! `terminate_tls`. On other TCP listeners, `admit_by_first_byte` first looks for a handshake.
+//!
 //! An `Entry` is a route in the routing table. A plain route is a TCP route that needs no TLS.
 //!
 //! Invariant: all these steps together must finish within `handshake_timeout`.
@@ -32,6 +36,17 @@ use crate::shared::Routing;
 use crate::tls::{
     ACME_PROTOCOL, Handshake, challenge_config, lifetime_until_expiry, needs_certificate,
 };
+
+/// If a listener has routes both with and without TLS, the client's first byte shows which kind it
+/// needs. This is how long to wait for that byte before choosing the route without TLS. MySQL and
+/// SMTP clients send nothing until the server has spoken, so the wait must be short.
+const FIRST_BYTE_TIME_MAX: Duration = Duration::from_secs(1);
+/// Tells `admit_with_tls` that there is no plain TCP route to fall back on, so a connection with an
+/// invalid TLS handshake must be refused.
+const NO_PLAIN_ROUTE: Option<Arc<Entry>> = None;
+const WARNING_INTERVAL_S: u64 = 60;
+/// A TLS record with the fatal alert `unrecognized_name`. Source: RFC 8446, section 6.
+const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
 
 pub(crate) struct PortAdmission {
     port: Arc<Port>,
@@ -136,9 +151,7 @@ impl NewConnection<'_> {
                 .unwrap_or(self.addresses);
         }
         let listener = &self.port.listener;
-        // A listener has two independent settings. `has_tls` means that clients must use TLS, and
-        // `is_tcp` means that the listener serves only TCP routes and no HTTP. The first branch
-        // therefore handles both HTTPS listeners and TCP listeners that require TLS.
+        // The first branch handles both HTTPS listeners and TCP listeners that require TLS.
         if listener.has_tls {
             // The future is boxed, so that plain connections do not need the memory of a handshake.
             Box::pin(self.admit_with_tls(NO_PLAIN_ROUTE)).await
@@ -174,14 +187,9 @@ impl NewConnection<'_> {
         let has_plain_route = plain.is_some();
         let listener_name = &self.port.listener.name;
         let routing = &self.port.shared.routing;
-        // Decide whether to wait for the client's first byte, which shows whether the client uses
-        // TLS. The wait delays protocols in which the server speaks first, so wait only if this
-        // listener has a TLS route.
-        //
-        // A TLS route from a service tag that names no listener applies to all listeners. Ignore
-        // such routes if a TCP route without TLS matches this connection, and let that route have
-        // the connection whatever the client sends. Otherwise a single service tag could delay the
-        // connections on every listener.
+        // Waiting for the client's first byte delays protocols in which the server speaks first, so
+        // wait only if this listener has a TLS route. If a plain route matches, ignore the TLS
+        // routes that name no listener, or a single service tag could delay every listener.
         let expects_tls = if has_plain_route {
             routing.load().table.has_own_tls_routes(listener_name)
         } else {
@@ -252,9 +260,8 @@ impl NewConnection<'_> {
                 self.start.refuse(&UNRECOGNIZED_NAME).await?;
                 Err(Rejection::NoRoute)
             }
-            // In the remaining cases, the load balancer terminates TLS itself. Either `entry` is a
-            // TCP route that forwards the decrypted data, or no TCP route matches and the
-            // connection carries HTTPS.
+            // Either `entry` is a TCP route that forwards decrypted data, or no TCP route matches
+            // and the connection carries HTTPS.
             entry => self.terminate_tls(hello, &server_name, entry).await,
         }
     }
@@ -292,20 +299,17 @@ impl NewConnection<'_> {
         let from_settings =
             find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
         let is_tls_host = |name| shared.routing.load().table.tls_host(name).is_some();
-        // The load balancer is still reading the routes in service tags from the catalog, and one
-        // of them might be the TCP route for this connection. So the connection normally waits
-        // below. It need not wait if a TCP route from the configuration already matches
-        // (`from_settings`). Nor need it wait if its host is known to serve HTTPS, because each
-        // HTTP request is then routed separately, and waits if necessary.
+        // The routes in service tags are still being read. There is no need to wait for them if a
+        // configured route matches, or if the host serves HTTPS, where each request is routed
+        // separately and waits if necessary.
         let is_for_https = !listener.is_tcp && server_name.is_some_and(is_tls_host);
         if from_settings.is_some() || is_for_https {
             return from_settings;
         }
-        // Make this connection wait until the routes in service tags have been read from the
-        // catalog. If that takes too long, `completion` returns false, and the connection gets no
-        // TCP route.
-        let is_complete = shared.completion().await;
-        if is_complete { find() } else { None }
+        // Wait for the routes in service tags. If that takes too long, the connection gets no TCP
+        // route.
+        let has_read_all_tags = shared.completion().await;
+        if has_read_all_tags { find() } else { None }
     }
 
     /// Hands the connection to the TCP route `entry` without decrypting it.
@@ -402,14 +406,3 @@ impl From<StartError> for Rejection {
         }
     }
 }
-
-/// If a listener has routes both with and without TLS, the client's first byte shows which kind it
-/// needs. This is how long to wait for that byte before choosing the route without TLS. MySQL and
-/// SMTP clients send nothing until the server has spoken, so the wait must be short.
-const FIRST_BYTE_TIME_MAX: Duration = Duration::from_secs(1);
-/// Tells `admit_with_tls` that there is no plain TCP route to fall back on, so a connection with an
-/// invalid TLS handshake must be refused.
-const NO_PLAIN_ROUTE: Option<Arc<Entry>> = None;
-const WARNING_INTERVAL_S: u64 = 60;
-/// A TLS record with the fatal alert `unrecognized_name`. Source: RFC 8446, section 6.
-const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
