@@ -77,16 +77,13 @@ pub fn main() -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Returns the first argument that must be rejected because it is not valid UTF-8. Most commands
-/// handle only text, so they reject every such argument.
+/// Returns the first argument that must be rejected because it is not valid UTF-8.
 ///
-/// A few `kv` commands accept arbitrary bytes. Their arguments are parsed as lossy UTF-8, and the
-/// original bytes are later looked up by that text. So these commands reject an argument only if a
-/// different one has the same lossy text, because the lookup could then return the wrong bytes.
+/// Most commands reject every such argument. A few `kv` commands accept arbitrary bytes, and reject
+/// only an argument that is ambiguous.
 pub fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
-    // These `kv` commands accept any bytes as keys and values.
     let takes_bytes = match arguments {
-        [group, name, ..] if group == "kv" => ["delete", "get", "import", "put"]
+        [parent, name, ..] if parent == "kv" => ["delete", "get", "import", "put"]
             .iter()
             .any(|subcommand| name == subcommand),
         _ => false,
@@ -131,7 +128,7 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
         console.error(&unsupported::refusal(console.program(), name));
         return EXIT_UNSUPPORTED;
     }
-    if let Some(topic) = help_words(words) {
+    if let Some(topic) = help_topic(words) {
         return run_help(console, topic);
     }
 
@@ -184,10 +181,9 @@ fn program_help(console: &Console) -> String {
 fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Option<String> {
     let has_failed = code != 0;
     if matches!(command.run, Run::Parent) {
-        // Give a hint about an unknown subcommand even if the command line has succeeded. For
-        // example, `kv list -help` succeeds by showing the help of `kv`, but the user should still
-        // learn that `list` does not exist. After a success, the hint is skipped when the program
-        // is invoked as `consul`.
+        // `kv list -help` succeeds by showing the help of `kv`, but the user should still learn
+        // that `list` does not exist. So a success gets the hint too, unless the program is invoked
+        // as `consul`.
         let names_subcommand = rest.first().is_some_and(|word| !word.starts_with('-'));
         if has_failed || (names_subcommand && !console.is_consul()) {
             return suggestion::unknown_command(command.name, rest);
@@ -200,7 +196,7 @@ fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Opti
 
 /// Detects a request for help such as `help kv get` or `kv help get`, and returns the arguments
 /// without the word `help`.
-fn help_words(words: &[String]) -> Option<Vec<String>> {
+fn help_topic(words: &[String]) -> Option<Vec<String>> {
     let parent_length = match find(words) {
         Some((command, rest)) if matches!(command.run, Run::Parent) => words.len() - rest.len(),
         Some(_) => return None,

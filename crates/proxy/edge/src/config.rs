@@ -31,7 +31,7 @@ pub struct Config {
     /// The root certificates against which the certificates of instances are verified.
     pub(crate) instance_roots: Credentials,
     /// The content of `instance_ca_file`, which is kept so that a reload can detect a change.
-    instance_ca: Vec<u8>,
+    instance_ca_content: Vec<u8>,
     /// The loaded TLS settings for clients' connections, or `None` if no certificates are
     /// configured. Applying this configuration moves the value out, so the field is always `None`
     /// afterwards.
@@ -45,7 +45,7 @@ pub struct Config {
     pub(crate) recorder: Option<Arc<Recorder>>,
     /// The metadata of `tracing.ca_file` from just before the file was read, with which a reload
     /// detects a change.
-    tracing_ca: Option<FileStamp>,
+    tracing_ca_stamp: Option<FileStamp>,
 }
 
 /// Returns the TLS settings for calling a service in the mesh. The arguments are the service and
@@ -95,13 +95,12 @@ impl Config {
         }
 
         let mut files = TlsFiles::default();
-        let mut instance_ca = Vec::new();
+        let mut instance_ca_content = Vec::new();
         if !balancer.instance_ca_file.is_empty() {
             let ca_file = PathBuf::from(&balancer.instance_ca_file);
-            // `Credentials::load` below reads the CA file itself. The content is read here only so
-            // that a later reload of the configuration can compare it with the file's new content,
-            // and detect a change.
-            instance_ca = tls::read(&ca_file)?;
+            // The CA file's content is kept only so that a reload can detect a change.
+            // `Credentials::load` reads the file again.
+            instance_ca_content = tls::read(&ca_file)?;
             files.ca_file = Some(ca_file);
         }
         let instance_roots = Credentials::load(&files)?;
@@ -121,16 +120,14 @@ impl Config {
             .tracing
             .as_ref()
             .and_then(|tracing| tracing.ca_file.as_ref());
-        let tracing_ca = tracing_ca_file.and_then(FileStamp::of);
-        // Start the access log and the tracer while loading the configuration, because starting
-        // them can fail and the later step of applying the configuration must not. If a reload
-        // leaves their settings unchanged, `keep_recorder_of` discards these new ones and keeps the
-        // running ones.
+        let tracing_ca_stamp = tracing_ca_file.and_then(FileStamp::of);
+        // Start the access log and the tracer now, because that can fail, and applying the
+        // configuration must not. On a reload, `keep_recorder_of` may discard them again.
         let recorder = recorder::start(&settings)?;
         Ok(Config {
             tls,
             recorder,
-            tracing_ca,
+            tracing_ca_stamp,
             mesh: None,
             mesh_lifetimes: None,
             mesh_refusal: None,
@@ -138,7 +135,7 @@ impl Config {
             balancer,
             own_place,
             instance_roots,
-            instance_ca,
+            instance_ca_content,
         })
     }
 
@@ -182,7 +179,7 @@ impl Config {
         let is_unchanged = old.access_log == new.access_log
             && old.tracing == new.tracing
             && old.request_id == new.request_id
-            && earlier.tracing_ca == self.tracing_ca;
+            && earlier.tracing_ca_stamp == self.tracing_ca_stamp;
         if is_unchanged {
             self.recorder.clone_from(&earlier.recorder);
         }
@@ -193,7 +190,7 @@ impl Config {
     pub(crate) fn reaches_instances_like(&self, other: &Config) -> bool {
         self.balancer == other.balancer
             && self.own_place == other.own_place
-            && self.instance_ca == other.instance_ca
+            && self.instance_ca_content == other.instance_ca_content
             && self.settings.mesh_service == other.settings.mesh_service
     }
 }

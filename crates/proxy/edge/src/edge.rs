@@ -42,8 +42,7 @@ pub struct Edge {
 
 /// The state that is needed to change routes and backends. Requests never access it.
 pub(crate) struct State {
-    /// The editable copy of the routes and settings. After each change, a clone is stored in
-    /// `Shared`, where the threads that serve requests read it.
+    /// The working copy of the routes and settings, which `publish` makes visible to requests.
     routing: Routing,
     backends: Backends,
     /// The files of users and passwords for basic authentication.
@@ -94,16 +93,14 @@ impl Edge {
         state.routing.tls =
             ServerTls::activate(tls, &self.shared.certificates, earlier_tls.as_deref());
         state.publish(&changes, &self.shared);
-        // If the new settings turn off `routes_from_tags`, remove all routes that came from service
-        // tags. This must come after publishing the new settings above. An operator may have moved
-        // a host from a service tag to the `routes` setting, and in the opposite order that host
-        // would briefly have no route.
+        // Remove the routes from service tags only after publishing the new settings. Otherwise a
+        // host that an operator has moved from a tag to the `routes` setting would briefly have no
+        // route.
         if !routes_from_tags {
             let services = state.backends.declaring_services();
             drop(state);
-            // At startup, requests wait until the routes in all service tags have been read from
-            // the catalog. With `routes_from_tags` off, the tags will never be read, so end that
-            // wait.
+            // With `routes_from_tags` off, the service tags will not be read, so requests must stop
+            // waiting for them.
             self.shared.set_complete();
             for service in services {
                 self.set_service(&service, Vec::new(), &BTreeSet::new());
@@ -136,10 +133,6 @@ impl Edge {
     ) -> Option<Duration> {
         let rows = Rows::new(rows, departed_nodes);
         let mut state = lock(&self.state);
-        // If the service has just lost its last instances, their agents may only be restarting. The
-        // service's routes are then kept for a grace period, and count as unhealthy.
-        // `keep_routes_for` is the remaining time of that period, or `None` if there is no reason
-        // to keep them.
         let keep_routes_for = state.backends.away_time(service, &rows);
         let changes = match keep_routes_for {
             Some(_) => state.routing.table.set_down(service),
@@ -149,10 +142,6 @@ impl Edge {
                 .set_service(service, &rows.registrations()),
         };
         let is_gone = rows.is_empty() && keep_routes_for.is_none();
-        // Store the service's new list of instances, or `None` to forget the service. A service
-        // without instances is normally forgotten. But its instances may be missing only because
-        // their agents are restarting. `keep_routes_for` is then set, and the load balancer
-        // remembers the service for that long.
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
         state.publish(&changes, &self.shared);
@@ -271,13 +260,9 @@ impl Edge {
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
         let by_host = lock(&self.state).backends.by_host();
         match by_host.backend() {
-            // With `service = "*"`, a single backend handles the requests for all services.
-            // `backend.family()` holds that backend's connection pools, and the instances of every
-            // service requested so far.
             Ok(backend) => backend.family().named_instances(service),
-            // The backend for `service = "*"` could not be set up, so requests reach no instance at
-            // all. Return an empty list. `None` would tell the caller to wait for a result from the
-            // catalog, which would never come.
+            // Without a backend, requests reach no instance. `None` would tell the caller to wait
+            // for a result from the catalog, which would never come.
             Err(_) => Some(Vec::new()),
         }
     }
@@ -286,10 +271,9 @@ impl Edge {
     /// seconds.
     pub fn flush_logs(&self) {
         let recorder = self.shared.routing.load().config.recorder.clone();
-        // The second argument of `flush` is for the separate access log of a sidecar proxy. An edge
-        // proxy writes its access log through `recorder`, so it has nothing to pass there.
-        let no_other_lines = None;
-        tribune_request_log::flush(recorder.as_deref(), no_other_lines);
+        // Only a sidecar proxy has an access log apart from its `Recorder`.
+        let sidecar_access_log = None;
+        tribune_request_log::flush(recorder.as_deref(), sidecar_access_log);
     }
 }
 
@@ -320,9 +304,8 @@ impl State {
         for key in &changes.backends_removed {
             self.backends.remove(key);
         }
-        // The routing table has rebuilt the routes that these services define in their tags. An
-        // instance serves the routes that its own tags define, so the list of instances behind each
-        // route must be rebuilt too.
+        // The routes from these services' tags have been rebuilt, so the instances behind each
+        // route must be determined again.
         for service in &changes.services_resolved {
             self.backends.mark_stale(service);
         }

@@ -31,21 +31,17 @@ use crate::session::HttpSession;
 use crate::shared::{Challenges, Routing};
 use crate::{forwarded, split, tls, trailers};
 
-/// Handles one HTTP request: finds its route, runs the route's middleware, and chooses a backend.
+/// Handles one HTTP request: finds its route, runs the route's steps, and chooses a backend.
 pub(crate) struct RequestHandler<'a> {
     session: Rc<HttpSession>,
     /// The client's address. Behind a trusted proxy, this is the address that the proxy reports.
     client_ip: IpAddr,
     dispatch: Dispatch<'a>,
     /// The state that is kept until the request ends, such as its log record and its permits from
-    /// concurrency limits. It is `None` as long as the request needs no such state.
-    ///
-    /// If requests are logged or traced, `decide` creates it at the start. Otherwise the method
-    /// `exchange` creates it when some middleware first needs it. Code that only adds details to
-    /// the log record does not create it, and does nothing if it is `None`.
+    /// concurrency limits. It is created at the start if requests are logged or traced, and
+    /// otherwise when a step first needs it.
     exchange: Option<Rc<OpenExchange>>,
-    /// The index of the next of the route's steps (middleware such as authentication or a rate
-    /// limit) to run on the request.
+    /// The index of the route's next step to run on the request.
     next_step: usize,
     /// The hash that selects an instance if the balancing policy is `Hash`. It is computed from the
     /// client's address or a header, before the route has edited the request.
@@ -63,7 +59,7 @@ enum Lookup {
 }
 
 /// Where a request is forwarded to.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct BackendChoice {
     /// The index of the backend among those that share the route's traffic. The default is the
     /// first one.
@@ -74,7 +70,7 @@ struct BackendChoice {
 
 /// The reason why running a route's steps has stopped.
 enum Stop<'e> {
-    /// All of the route's middleware has run, and has let the request pass.
+    /// All of the route's steps have let the request pass.
     Finished,
     /// The route requires authentication next. That check is asynchronous, so it has not run yet.
     Authenticate(&'e Authentication),
@@ -129,9 +125,7 @@ impl<'a> RequestHandler<'a> {
         };
         match self.run_steps(&entry, head) {
             Ok(Stop::Finished) => MaybePending::Ready(self.act(&entry, head)),
-            // The next middleware is an authentication, which may have to wait, so continue in the
-            // async method `finish`. The authentication need not be passed along: `self.next_step`
-            // has not been advanced, so `finish` resumes at that same middleware.
+            // `next_step` still points at the authentication, so `finish` resumes there.
             Ok(Stop::Authenticate(_)) => MaybePending::Pending(Box::pin(self.finish(entry, head))),
             Ok(Stop::Redirect(reply)) => MaybePending::Ready(Ok(Decision::Respond(reply))),
             Err(refusal) => MaybePending::Ready(Err(refusal)),
@@ -172,8 +166,8 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    /// Runs the rest of the route's middleware, including asynchronous authentication. Then carries
-    /// out the route's action, such as forwarding the request.
+    /// Runs the route's remaining steps, including asynchronous authentication, and then its
+    /// action.
     async fn finish(mut self, entry: Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
         loop {
             let authentication = match self.run_steps(&entry, head)? {
@@ -193,9 +187,7 @@ impl<'a> RequestHandler<'a> {
                     }
                 }
             }
-            // The request has passed the authentication. `run_steps` left `next_step` pointing at
-            // that middleware, so advance it. The next iteration then runs the route's remaining
-            // middleware.
+            // The request has passed the authentication, so continue with the step after it.
             self.next_step += 1;
         }
     }
@@ -226,9 +218,8 @@ impl<'a> RequestHandler<'a> {
         let Found { entry, path } =
             match self.with_request(head, |request| routing.table.lookup(request)) {
                 Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
-                // No route from the configuration file matches, and the routes in service tags have
-                // not all been read from the catalog yet. One of the unread routes could be the
-                // right one, so it is too early to choose a route or to return an error.
+                // No route from the configuration file matches, and a service tag that has not been
+                // read yet may define the right one.
                 _ if !has_all_routes => return Ok(Lookup::Unknown),
                 Ok(found) => found,
                 Err(LookupError::NoRoute) => return Err(not_found()),
@@ -242,14 +233,8 @@ impl<'a> RequestHandler<'a> {
         if let Err(refusal) = tls::check_client(handshake, routing, &entry.route, &mut head.headers)
         {
             // A client can present a certificate only over TLS, so a redirect to HTTPS comes first.
-            for redirect in entry.route.redirects_to_https(self.client_ip) {
-                if !self.is_secure(head)
-                    && let Some(reply) = self.redirect(redirect, head)?
-                {
-                    return Ok(Lookup::Redirect(reply));
-                }
-            }
-            return Err(refusal);
+            let redirect = self.route_redirect_to_https(&entry.route, head)?;
+            return redirect.map(Lookup::Redirect).ok_or(refusal);
         }
 
         if let Some(path) = path {
@@ -266,9 +251,25 @@ impl<'a> RequestHandler<'a> {
         Ok(Lookup::Found(entry.clone()))
     }
 
-    /// A browser may reuse a TLS connection for a host other than the server name in its handshake.
-    /// If the request's host belongs to a TCP route, which only a new handshake can select, this
-    /// fails with status 421 so that the browser reconnects.
+    /// Returns the route's own redirect to HTTPS, if the request is not secure and one applies.
+    fn route_redirect_to_https(
+        &self,
+        route: &Route,
+        head: &Parts,
+    ) -> Result<Option<Reply>, Refusal> {
+        for redirect in route.redirects_to_https(self.client_ip) {
+            if !self.is_secure(head)
+                && let Some(reply) = self.redirect(redirect, head)?
+            {
+                return Ok(Some(reply));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails with status 421 if the request's host belongs to a TCP route, which only a new TLS
+    /// handshake can select. A browser may reuse a connection for another host than the one in its
+    /// handshake, and this status makes it reconnect.
     fn check_tls_host(&self, routing: &Routing, head: &Parts) -> Result<(), Refusal> {
         let listener = &self.session.port.listener.name;
         if let Some(handshake) = &self.session.tls
@@ -294,8 +295,8 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    /// Runs the route's middleware, starting at the index `next_step`. Stops before an
-    /// authentication, because that is asynchronous.
+    /// Runs the route's steps from `next_step` on. Stops before an authentication, because that is
+    /// asynchronous.
     fn run_steps<'e>(
         &mut self,
         entry: &'e Arc<Entry>,
@@ -361,11 +362,11 @@ impl<'a> RequestHandler<'a> {
         hops.any(|hop| list.refuses_hop(hop, is_trusted(hop)))
     }
 
-    /// Carries out the route's action, such as forwarding or redirecting the request. This is
-    /// called after all of the route's middleware has let the request pass.
+    /// Carries out the route's action, such as forwarding or redirecting, after all of its steps
+    /// have let the request pass.
     fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
         let plan = Plan::of(entry)?;
-        let BackendChoice { split_index, pin } = match &entry.route.action {
+        let choice = match &entry.route.action {
             Action::Forward(forward) => self.choose_split(entry, forward, plan, head),
             Action::ForwardByHost(_) => BackendChoice::default(),
             Action::Redirect(redirect) => {
@@ -373,14 +374,24 @@ impl<'a> RequestHandler<'a> {
                 return Ok(Decision::Respond(reply));
             }
             Action::Respond { status, body } => {
-                // If the route is configured with an invalid HTTP status, respond with the 503 that
-                // `closed` builds for any misconfigured route.
+                // An invalid status is a misconfiguration, for which `closed` builds a 503.
                 let status = StatusCode::from_u16(*status).map_err(|_| closed())?;
                 return Ok(Decision::Respond(Reply::text(status, body.clone())));
             }
             Action::Closed(_) => return Err(closed()),
         };
+        self.forward(entry, plan, choice, head)
+    }
 
+    /// Prepares the request for the chosen backend, and returns the decision to forward it there.
+    fn forward(
+        &self,
+        entry: &Arc<Entry>,
+        plan: &Plan,
+        choice: BackendChoice,
+        head: &mut Parts,
+    ) -> Result<Decision, Refusal> {
+        let BackendChoice { split_index, pin } = choice;
         let split = plan.splits.get(split_index).ok_or_else(closed)?;
         for split_rewrite in &split.rewrites {
             rewrite(split_rewrite, head)?;
@@ -404,9 +415,7 @@ impl<'a> RequestHandler<'a> {
         });
 
         let mut forward = Forward::to(split.slot.backend()?);
-        // `forward.key` selects the instance if the balancing policy is `Hash`, and `hash_key` is
-        // always set with that policy. Other policies ignore `forward.key`, so the default of 0 has
-        // no effect.
+        // `hash_key` is set with the balancing policy `Hash`. Other policies ignore the key.
         forward.key = self.hash_key.unwrap_or(0);
         forward.pin = pin;
         forward.body_bytes_max = self.body_bytes_max;
@@ -489,8 +498,7 @@ impl<'a> RequestHandler<'a> {
         })
     }
 
-    /// Returns the state that must live until the request ends, such as its log record and its
-    /// permits from concurrency limits. The state is created on first use.
+    /// Returns the state that is kept until the request ends, and creates it on first use.
     fn exchange(&mut self, entry: &Arc<Entry>) -> &OpenExchange {
         self.exchange.get_or_insert_with(|| {
             let exchange = Rc::new(OpenExchange::default());

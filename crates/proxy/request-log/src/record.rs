@@ -17,6 +17,8 @@ use crate::ids::{X_REQUEST_ID, set_request_id};
 use crate::query_redaction::without_login;
 use crate::trace::{SpanContext, SpanKind, Tracer};
 
+const FIELD_BYTES_MAX: usize = 2048;
+
 /// The destinations to which a proxy records requests. A proxy that records nothing does not need
 /// a `Recorder`.
 #[derive(Default)]
@@ -250,5 +252,3 @@ pub(crate) fn bytes_of(header: &Option<HeaderValue>) -> &[u8] {
 pub(crate) fn truncate(text: &[u8]) -> &[u8] {
     text.get(..FIELD_BYTES_MAX).unwrap_or(text)
 }
-
-const FIELD_BYTES_MAX: usize = 2048;

@@ -12,6 +12,12 @@ use std::time::{Duration, Instant};
 
 use crate::lock;
 
+/// How long a flush waits. This is well within the time that service managers give a process to
+/// stop.
+const FINAL_FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
+/// The count of finished rounds for a thread that has stopped, so that no flush keeps waiting.
+const ALL_ROUNDS: u64 = u64::MAX;
+
 /// The handle to a worker thread.
 pub(crate) struct Worker {
     signal: Arc<Signal>,
@@ -20,20 +26,17 @@ pub(crate) struct Worker {
 #[derive(Default)]
 struct Signal {
     state: Mutex<State>,
-    /// Notified when `state.priority` rises, which wakes the sleeping worker thread. Also notified
-    /// each time that the worker has finished processing its queue, which wakes the threads that
-    /// wait for a flush.
+    /// Wakes the worker thread when `state.priority` rises, and the threads that wait for a flush
+    /// when a round ends.
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    /// How urgently the worker thread has been asked to process its queue. This is reset whenever
-    /// it starts to do so.
+    /// The most urgent request for a round since the last round began.
     priority: WakePriority,
     rounds_begun: u64,
-    /// How many times the worker thread has finished processing its queue. When the thread stops,
-    /// this becomes `u64::MAX`, so that no `flush` keeps waiting for it.
+    /// The number of finished rounds, or `ALL_ROUNDS` once the thread has stopped.
     rounds_done: u64,
 }
 
@@ -140,9 +143,8 @@ impl Drop for Worker {
 }
 
 impl Signal {
-    /// Asks the worker thread to process its queue with at least the urgency `priority`. The
-    /// thread's passes over the queue are numbered, and this returns the number of the pass that
-    /// will handle the items queued so far.
+    /// Asks the worker thread for a round with at least the urgency `priority`. Returns the number
+    /// of the round that will handle the items queued so far.
     fn raise(&self, priority: WakePriority) -> u64 {
         let mut state = lock(&self.state);
         if priority > state.priority {
@@ -152,23 +154,18 @@ impl Signal {
         state.rounds_begun + 1
     }
 
-    /// Blocks the worker thread until it is time to process the queue again. Returns the highest
-    /// priority with which other threads have woken the worker since the previous call returned.
+    /// Blocks the worker thread until its next round is due. Returns the highest priority that has
+    /// been requested since the previous round began.
     fn begin_round(&self, next: &NextRound, gather_time: Duration) -> WakePriority {
         let mut state = lock(&self.state);
-        // `NextRound::OnDemand` means that the worker has no work left from its last pass over the
-        // queue. In that case, first sleep until another thread wakes the worker by raising
-        // `state.priority`.
         if matches!(next, NextRound::OnDemand) {
             let woken = self
                 .changed
                 .wait_while(state, |state| state.priority == WakePriority::Idle);
             state = woken.unwrap_or_else(PoisonError::into_inner);
         }
-        // Before it processes the queue, the worker thread pauses. Normally it waits for
-        // `gather_time`, so that more items can accumulate, and a wake-up with the priority `Now`
-        // or higher ends that wait. After a failure it waits for the backoff time instead, and only
-        // the priorities `Flush` and `End` end that wait.
+        // Pause before the round, to let items accumulate or to back off after a failure. A request
+        // that is urgent enough ends the pause early.
         let (pause, priority_that_ends_pause) = match next {
             NextRound::OnDemand | NextRound::Soon => (gather_time, WakePriority::Now),
             NextRound::AfterBackoff(backoff) => (*backoff, WakePriority::Flush),
@@ -184,15 +181,15 @@ impl Signal {
     fn end_round(&self, priority: WakePriority) {
         let mut state = lock(&self.state);
         state.rounds_done = if priority == WakePriority::End {
-            u64::MAX
+            ALL_ROUNDS
         } else {
             state.rounds_begun
         };
         self.changed.notify_all();
     }
 
-    /// Waits until the worker thread has finished its pass number `round` over the queue. Returns
-    /// false if the deadline comes first.
+    /// Waits until the worker thread has finished the round with the number `round`. Returns false
+    /// if the deadline comes first.
     fn wait_for(&self, round: u64, deadline: Instant) -> bool {
         let time_left = deadline.saturating_duration_since(Instant::now());
         let is_unfinished = |state: &mut State| state.rounds_done < round;
@@ -202,10 +199,6 @@ impl Signal {
         woken.is_ok_and(|(state, _)| state.rounds_done >= round)
     }
 }
-
-/// How long a flush waits. This is well within the time that service managers give a process to
-/// stop.
-const FINAL_FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {

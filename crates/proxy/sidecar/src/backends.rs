@@ -32,22 +32,18 @@ const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// application's own timeout takes effect first.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
-/// The load balancer backends of this proxy. There is one for each destination (`Target`) to which
-/// the proxy's current configuration sends traffic.
+/// The load balancer backends of this proxy, one for each target of its current plan.
 #[derive(Default)]
 pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
-    /// The latest list of instances for each service, prepared query or address that the proxy
-    /// calls. The lists are kept so that a backend that a later configuration update creates gets
-    /// its instances right away.
+    /// The latest list of instances for each source. The lists are kept so that a backend that a
+    /// later plan adds gets its instances right away.
     instances: Vec<Instances>,
-    /// The error, if the last configuration update could not build or reload the backend for one of
-    /// the destinations that the proxy calls.
+    /// The error, if the backend of one of the plan's targets could not be built or reloaded.
     pub fault: Option<String>,
 }
 
-/// One destination to which the proxy's configuration sends traffic (a `Target`), together with the
-/// load balancer backend that connects to the destination's instances.
+/// A target of the plan, together with the backend that connects to its instances.
 pub(crate) struct Planned {
     pub target: Target,
     pub backend: Arc<Backend>,
@@ -77,10 +73,8 @@ enum BackendError {
 }
 
 impl Backends {
-    /// Replaces the backends to match `plan`, the proxy's new configuration.
-    ///
-    /// The result has one element for each destination in `plan.targets`, in the same order. An
-    /// element is `None` if the proxy cannot call that destination.
+    /// Replaces the backends to match a new `plan`. The result has one element for each of
+    /// `plan.targets`, in the same order, which is `None` if the proxy cannot call that target.
     pub fn replace(
         &mut self,
         plan: &Plan,
@@ -152,16 +146,15 @@ impl Backends {
                 .iter()
                 .any(|planned| planned.target == *target && planned.has_current_files())
         };
-        // A destination outside the mesh is called over TLS only if it has a CA file. Without one,
-        // its certificate and key files are never read, so changes to them need no reload.
+        // A target outside the mesh is called over TLS only if it has a CA file. Without one, its
+        // certificate and key files are never read, so changes to them need no reload.
         plan.targets
             .iter()
             .any(|target| target.files.ca.is_some() && !is_current(target))
     }
 
-    /// Passes a new list of instances to the backends that need it. `instances.source` says which
-    /// service, prepared query or address the list belongs to. The list is also stored for backends
-    /// that are created later.
+    /// Passes a new list of instances to the backends with the same source, and stores it for
+    /// backends that are created later.
     pub fn follow(&mut self, instances: Instances) {
         for planned in &self.all {
             planned.follow(&instances);
@@ -200,9 +193,8 @@ impl Planned {
             datacenter,
             ..
         } = &target.source;
-        // Determine which datacenter the certificates of the destination's instances must name. An
-        // empty string accepts any datacenter. A prepared query needs that, because it may fail
-        // over to any other datacenter.
+        // The certificates of a mesh service must name its datacenter. A prepared query may fail
+        // over to another datacenter, so it gets the empty string, which accepts any.
         let datacenter = if *kind == SourceKind::Mesh {
             datacenter.to_lowercase()
         } else {
@@ -263,8 +255,7 @@ impl Planned {
         self.file_stamps == file_stamps(&self.target)
     }
 
-    /// Makes the backend use these instances, if they belong to the service, prepared query or
-    /// address that it calls. Otherwise does nothing.
+    /// Makes the backend use these instances, if they belong to its target's source.
     fn follow(&self, instances: &Instances) {
         let Instances {
             source,
@@ -273,14 +264,11 @@ impl Planned {
             left: departed_nodes,
         } = instances;
         if *source == self.target.source {
-            // Update the service name that the instances' TLS certificates must contain. For a
-            // prepared query, the proxy does not know that name in advance, and learns it from the
-            // query's result.
+            // For a prepared query, only its result says which service the instances' certificates
+            // must name.
             self.expected.service.send_replace(service.clone());
-            // `take_over` replaces the backend's list of service instances with `rows`. If `rows`
-            // has no healthy instance, the backend may keep using its former instances for a while,
-            // in case their agents are only restarting. It does not keep those on `departed_nodes`,
-            // because those nodes have left the cluster.
+            // If `rows` has no healthy instance, the backend may keep its former ones for a while,
+            // in case their agents are only restarting. It does not keep those on departed nodes.
             self.backend
                 .instances
                 .take_over(rows.as_bytes(), &departed_nodes.iter().cloned().collect());
@@ -289,6 +277,7 @@ impl Planned {
 }
 
 fn balancer_settings(target: &Target) -> LoadBalancer {
+    let whole_response_timeout = target.response_timeout;
     let positive_or = |time: GoDuration, default| if time.0 > 0 { time } else { default };
     LoadBalancer {
         service: if target.source.kind == SourceKind::Address {
@@ -297,9 +286,8 @@ fn balancer_settings(target: &Target) -> LoadBalancer {
             target.source.name.clone()
         },
         filter: target.source.filter.clone(),
-        // The sidecar uses this setting only to control ALPN in TLS handshakes with the target.
-        // `Protocol::Http` makes the handshake offer ALPN, which HTTP/2 needs. `Protocol::Tcp`
-        // offers none.
+        // Here the protocol only controls ALPN in TLS handshakes with the target. `Protocol::Http`
+        // offers ALPN, which HTTP/2 needs.
         protocol: if target.is_http2 {
             Protocol::Http
         } else {
@@ -313,12 +301,10 @@ fn balancer_settings(target: &Target) -> LoadBalancer {
             _ => Policy::RoundRobin,
         },
         connect_timeout: positive_or(target.connect_timeout, CONNECT_TIMEOUT),
-        // The load balancer has two timeouts: `request_timeout` for the whole response, and
-        // `response_timeout` for just the response's head. Despite its name,
-        // `target.response_timeout` (Consul's `RequestTimeout`) limits the whole response. Make the
-        // timeout for the head at least as long, so that it does not fire first.
-        response_timeout: target.response_timeout.max(RESPONSE_TIMEOUT),
-        request_timeout: positive_or(target.response_timeout, GoDuration::ZERO),
+        // The balancer's `response_timeout` covers only the response's head. It must not fire
+        // before the timeout for the whole response (Consul's `RequestTimeout`).
+        response_timeout: whole_response_timeout.max(RESPONSE_TIMEOUT),
+        request_timeout: positive_or(whole_response_timeout, GoDuration::ZERO),
         max_requests: u32::try_from(target.requests_max)
             .ok()
             .filter(|max| *max > 0)

@@ -138,9 +138,8 @@ impl Caller {
                 return lifetime::already_over();
             };
             let handshake = trust.handshake(peer_chain, Role::Server);
-            // A connection to a mesh service must end when the certificate of either side expires.
-            // `handshake` describes only the service's side so far. So add the certificate that
-            // this load balancer has presented as the client.
+            // The connection must end when the certificate of either side expires. `trust` has no
+            // certificate of its own, so add the one that this load balancer has presented.
             Handshake {
                 own: &caller.own_certificate,
                 ..handshake
@@ -205,8 +204,6 @@ impl Callee {
             ));
         };
         let expected = Expected {
-            // `Expected` keeps the service name in a watch channel, because the name can change
-            // when a sidecar proxy calls a prepared query. Here the name never changes.
             service: watch::Sender::new(self.service.clone()),
             datacenter,
         };

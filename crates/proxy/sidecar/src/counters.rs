@@ -2,7 +2,8 @@
 //!
 //! Calls update atomic counters: `Counters` for received calls, and `SentCounters` for sent ones.
 //! `Incoming` and `Outgoing` read those counters and build the reports, which go to the leader by
-//! way of the proxy's agent. `Pace` makes the reports more frequent while calls are failing.
+//! way of the proxy's agent. `Pace` makes the reports more frequent while calls are failing. A
+//! `second` is a time in seconds since the proxy started.
 //!
 //! Invariant: while there are no calls, the only reports are a reminder about each known caller
 //! once a minute.
@@ -26,10 +27,9 @@ const URGENT_PERIOD_S: u64 = 2;
 /// If at least this percentage of calls fails, the proxy reports its call counts every
 /// `URGENT_PERIOD_S` instead of every `PERIOD_S`.
 const URGENT_ERRORS_PERCENT_MIN: u64 = 1;
-/// Calls between services are normally reported to the cluster's leader only by the destination's
-/// proxy. But that proxy does not see calls that fail to reach it. So for this many seconds after a
-/// failed call, the calling proxy reports its calls to that destination too. It includes the
-/// successful ones, so that the leader can compute a failure rate.
+/// For how many seconds after a failed call the calling proxy reports its calls to that
+/// destination. The destination's proxy does not see calls that fail to reach it. Successful calls
+/// are included, so that the leader can compute a failure rate.
 const AFTER_FAILURE_S: u64 = 60;
 
 /// Counts the calls that one listener of the proxy receives from one calling service for one
@@ -42,17 +42,13 @@ pub(crate) struct Counters {
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
-    /// How many errors since the last report came too late for an error response, such as a
-    /// response that broke off after its headers were sent. The calling service's proxy sees a
-    /// broken call then, and counts the error too. Both proxies report to the cluster's leader,
-    /// which uses this number to avoid counting an error twice.
+    /// How many errors since the last report came too late for an error response.
     late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
 }
 
-/// The values that the running totals in a `Counters` had at one moment. To report the calls of a
-/// period, the proxy subtracts the `Counts` at its start from the `Counts` at its end.
+/// The running totals of a `Counters` at one moment.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub requests: u64,
@@ -135,13 +131,8 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    /// Returns the counts of the calls that the proxy has received from the service `source` since
-    /// its last report to the agent. Returns `None` if it is not yet time for another report.
-    ///
-    /// Reports are normally due every `PERIOD_S` seconds while the counts change, and more often
-    /// while calls fail. Even without new calls, one is due every `REMINDER_S` seconds, so that a
-    /// newly elected leader learns which services call which. A report is due at once when `source`
-    /// has its first ever allowed, failed or denied call.
+    /// Returns the calls received from the service `source` since the last report, if a report is
+    /// due in this second.
     pub fn report(&mut self, second: u64, source: &str) -> Option<ReceivedCalls> {
         let totals = self.counters.read();
         let before = self.reported;
@@ -149,20 +140,11 @@ impl Incoming {
             requests: totals.requests - before.requests,
             errors: totals.errors - before.errors,
             denied: totals.denied - before.denied,
-            // Unlike the counts above, this flag covers all calls since the proxy started. The
-            // leader keeps its graph of which services call which only in memory. The flag lets a
-            // new leader rebuild that graph, including callers that have not called recently.
+            // This flag covers all calls since the proxy started. It lets a new leader rebuild its
+            // in-memory graph of services, including callers that have not called recently.
             was_allowed: totals.requests > 0,
         };
-        // While calls are failing, the proxy reports its counts to the agent more frequently. If
-        // intentions have denied every call since the last report, the caller is completely cut
-        // off, which is just as urgent. So in that case, count the denied calls as errors in
-        // `tally`, which only determines when to report.
-        let denials_as_errors = if calls.requests == 0 { calls.denied } else { 0 };
-        let tally = Tally {
-            calls: calls.requests + denials_as_errors,
-            errors: calls.errors + denials_as_errors,
-        };
+        let tally = Tally::of_received(&calls);
         let has_first_event = (before.requests == 0 && totals.requests > 0)
             || (before.errors == 0 && totals.errors > 0)
             || (before.denied == 0 && totals.denied > 0);
@@ -194,9 +176,8 @@ impl Incoming {
 pub(crate) struct SentCounters {
     /// The calls that did not fail.
     answered: AtomicU64,
-    /// The calls that the destination answered with an error response. Both this proxy and the
-    /// destination's proxy report these errors to the cluster's Raft leader. They are kept apart
-    /// from other failures so that the leader can avoid counting them twice.
+    /// The calls that the destination answered with an error response. Its proxy reports these too,
+    /// so they are kept apart to let the leader avoid counting them twice.
     error_responses: AtomicU64,
     /// The calls that never arrived at the target.
     unreached: AtomicU64,
@@ -264,13 +245,9 @@ impl SentCounters {
 pub(crate) struct Outgoing {
     pub counters: Arc<SentCounters>,
     pace: Pace,
-    /// The proxy reports its calls to this destination to the cluster's leader only for
-    /// `AFTER_FAILURE_S` seconds after a failed call. This field is the end of that period, in
-    /// seconds since the proxy started.
-    ///
-    /// While no calls fail, a report is unnecessary, because the destination's proxy reports the
-    /// same calls.
-    quiet_from: u64,
+    /// The second at which reporting stops, which is `AFTER_FAILURE_S` after the last failure was
+    /// reported.
+    reports_until: u64,
 }
 
 impl Outgoing {
@@ -282,9 +259,8 @@ impl Outgoing {
         if !is_period_due && !self.pace.is_urgent(second, tally) {
             return None;
         }
-        // Reset the counters even if no call has failed and nothing will be reported. Otherwise
-        // successful calls would accumulate for a long time. When a call finally failed, the report
-        // would include them all, and would understate the failure rate.
+        // Reset the counters even if nothing will be reported. Otherwise successful calls would
+        // pile up, and the next report of a failure would understate the failure rate.
         let sent = self.counters.take();
         let errors = sent.error_responses + sent.unreached + sent.unanswered;
         let taken = Tally {
@@ -293,9 +269,9 @@ impl Outgoing {
         };
         self.pace.note_report(second, taken);
         if errors > 0 {
-            self.quiet_from = second + AFTER_FAILURE_S;
+            self.reports_until = second + AFTER_FAILURE_S;
         }
-        (second < self.quiet_from).then_some(sent)
+        (second < self.reports_until).then_some(sent)
     }
 
     /// Returns true once the proxy has stopped calling this destination, and no failed calls are
@@ -315,6 +291,16 @@ struct Tally {
 }
 
 impl Tally {
+    /// Tallies received calls. If intentions have denied every call, the caller is cut off, which
+    /// is as urgent as a failure. The denials then count as errors.
+    fn of_received(calls: &Calls) -> Tally {
+        let denials_as_errors = if calls.requests == 0 { calls.denied } else { 0 };
+        Tally {
+            calls: calls.requests + denials_as_errors,
+            errors: calls.errors + denials_as_errors,
+        }
+    }
+
     fn is_failing(self) -> bool {
         self.errors > 0 && self.errors * 100 >= self.calls * URGENT_ERRORS_PERCENT_MIN
     }
@@ -324,17 +310,15 @@ impl Tally {
 /// are failing, and once more when they succeed again.
 #[derive(Default)]
 struct Pace {
-    /// The earliest second at which a report may be sent ahead of the regular schedule. It is
-    /// `URGENT_PERIOD_S` after the previous report, which limits how often the proxy reports while
-    /// calls are failing.
-    next_second: u64,
+    /// The earliest second at which a report may be sent ahead of the regular schedule.
+    next_urgent_second: u64,
     /// True if the last report had at least `URGENT_ERRORS_PERCENT_MIN` percent of errors.
     was_failing: bool,
 }
 
 impl Pace {
     fn is_urgent(&self, second: u64, tally: Tally) -> bool {
-        if second < self.next_second {
+        if second < self.next_urgent_second {
             return false;
         }
         let may_have_recovered = self.was_failing && tally.calls > 0;
@@ -342,7 +326,7 @@ impl Pace {
     }
 
     fn note_report(&mut self, second: u64, tally: Tally) {
-        self.next_second = second + URGENT_PERIOD_S;
+        self.next_urgent_second = second + URGENT_PERIOD_S;
         self.was_failing = tally.is_failing();
     }
 }

@@ -60,17 +60,14 @@ use self::tls::Identity;
 const TICK: Duration = Duration::from_secs(1);
 /// How often a gateway checks its TLS files for changes, as a number of `TICK`s of one second each.
 const FILE_CHECK_TICKS: u64 = 3;
-/// How often the proxy repeats its report of which configuration version it has applied, as a
-/// number of `TICK`s of one second each. The repetition makes up for a report that did not reach
-/// the agent.
+/// How often the proxy reports the version of its plan again, in `TICK`s of one second each. The
+/// repetition makes up for a report that did not reach the agent.
 const REMINDER_TICKS: u64 = 60;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
 const REPORTS_MAX: usize = 16_384;
-/// The agent numbers each configuration that it sends to the proxy, and the proxy reports back
-/// which version it has applied. This special version is never reported back. It marks the empty
-/// configuration with which the proxy starts, and any configuration for which the agent expects no
-/// such report.
+/// The version of a plan that is not reported back to the agent: the empty plan with which the
+/// proxy starts, and any plan for which the agent expects no report.
 const NO_VERSION: u64 = 0;
 
 /// Sends a message from the proxy to its agent, such as a heartbeat or call counts.
@@ -180,12 +177,9 @@ struct Port {
     balancer: Option<Proxy>,
     /// The reason why the port cannot be opened.
     fault: Option<String>,
-    /// True once the port has stopped accepting connections. Its open connections continue.
-    ///
-    /// This happens to the ports for incoming calls when the proxy's service is deregistered. Such
-    /// a `Port` never accepts connections again. If the service is registered again, the proxy
-    /// creates a new `Port` for the same address, and keeps this one until its connections have
-    /// closed.
+    /// True once the port has stopped accepting connections for good, because the proxy's service
+    /// was deregistered. Its open connections continue. If the service is registered again, a new
+    /// `Port` takes over the address.
     is_draining: bool,
 }
 
@@ -193,10 +187,9 @@ impl Sidecar {
     fn handle_update(&mut self, update: Update) {
         let proxy = &self.options.id;
         match update {
-            // The agent has sent a new configuration, which normally replaces the current one. If
-            // the agent is short of memory, or the proxy's ACL token is revoked, it sends only a
-            // partial one. That is merged into the current configuration, so that new intentions
-            // still take effect.
+            // If the agent is short of memory, or the proxy's ACL token is revoked, it sends only a
+            // partial plan. That is merged into the current one, so that new intentions still take
+            // effect.
             Update::Plan(plan) => self.set_plan(self.plan.followed_by(*plan)),
             Update::Certificate(new) => self.set_certificate(new),
             Update::Instances(instances) => self.backends.follow(instances),
@@ -227,31 +220,7 @@ impl Sidecar {
     }
 
     fn set_plan(&mut self, plan: Plan) {
-        let proxy = &self.options.id;
-        for why in plan
-            .warnings
-            .iter()
-            .filter(|why| !self.plan.warnings.contains(why))
-        {
-            tracing::warn!(
-                proxy,
-                why,
-                "a part of the proxy's configuration is not in use"
-            );
-        }
-
-        let has_unused_files = self.options.public_tls.is_some() && !has_tls_ingress(&plan);
-        // Certificate files were given to the proxy, but only an ingress gateway's TLS listener can
-        // use them. Warn if the new configuration has no such listener. Do not repeat the warning
-        // if the previous configuration had none either.
-        let has_warned = self.plan.version != NO_VERSION && !has_tls_ingress(&self.plan);
-        if has_unused_files && !has_warned {
-            tracing::warn!(
-                proxy,
-                "the certificate files are not in use: they need an ingress-gateway entry with \
-                 TLS enabled"
-            );
-        }
+        self.warn_of_unused_parts(&plan);
         if plan.access_log != self.plan.access_log {
             self.access_log = AccessLog::open(&plan.access_log, self.options.is_in_agent);
         }
@@ -274,6 +243,35 @@ impl Sidecar {
         self.send_heartbeat();
     }
 
+    /// Logs what the proxy cannot use under a new `plan`, unless the current plan has the same
+    /// flaw.
+    fn warn_of_unused_parts(&self, plan: &Plan) {
+        let proxy = &self.options.id;
+        for why in plan
+            .warnings
+            .iter()
+            .filter(|why| !self.plan.warnings.contains(why))
+        {
+            tracing::warn!(
+                proxy,
+                why,
+                "a part of the proxy's configuration is not in use"
+            );
+        }
+
+        let has_unused_files = self.options.public_tls.is_some() && !has_tls_ingress(plan);
+        // Only an ingress gateway's TLS listener can use the certificate files. Do not repeat the
+        // warning if the previous plan had no such listener either.
+        let has_warned = self.plan.version != NO_VERSION && !has_tls_ingress(&self.plan);
+        if has_unused_files && !has_warned {
+            tracing::warn!(
+                proxy,
+                "the certificate files are not in use: they need an ingress-gateway entry with \
+                 TLS enabled"
+            );
+        }
+    }
+
     fn set_certificate(&mut self, new: Certificate) {
         match Identity::renew(self.identities.get(&new.service), &new) {
             Ok(Some(identity)) => {
@@ -290,9 +288,8 @@ impl Sidecar {
         }
     }
 
-    /// Updates the backends and the ports to match `self.plan`, the configuration that the agent
-    /// has sent. No port opens before the first certificate has arrived. Open connections stay,
-    /// unless an intention now denies them.
+    /// Updates the backends and the ports to match `self.plan`. Open connections stay, unless an
+    /// intention now denies them.
     fn apply(&mut self) {
         if self.options.is_in_agent && self.plan.is_draining {
             // The proxy's service has been deregistered. A proxy inside the agent has no process of
@@ -301,21 +298,18 @@ impl Sidecar {
                 listener.is_draining = true;
             }
         }
-        // Choose the certificate with which this proxy calls services in the mesh. Taking the first
-        // one is enough. Only a terminating gateway has more than one, and a terminating gateway
-        // never calls into the mesh.
+        // The proxy calls into the mesh with its first certificate. Only a terminating gateway has
+        // more than one, and it never calls into the mesh.
         let identity = self.identities.values().next();
-        // Do not open any port before the proxy has received a certificate. But if it already has
-        // ports, go on even without a certificate, because those ports must still be updated or
-        // closed to match the new configuration.
+        // No port opens before the first certificate has arrived. Existing ports must be updated or
+        // closed even without one.
         if identity.is_none() && self.ports.is_empty() {
             return;
         }
 
         let earlier_fault = self.fault();
-        // `replace` overwrites `self.backends.fault`, the error that the proxy reports to its
-        // agent. `update_ports` may store the error of an unusable route in the same field, so it
-        // must run afterwards.
+        // `replace` overwrites `self.backends.fault`, so it must run before `update_ports` stores
+        // the error of an unusable route there.
         let by_target = self.backends.replace(&self.plan, identity, &self.monitor);
         self.monitor.show(
             self.backends.all.clone(),
@@ -329,9 +323,8 @@ impl Sidecar {
         }
     }
 
-    /// Updates `self.ports` to match the listeners in the proxy's configuration. Existing ports get
-    /// their new routes, and ports that are no longer configured are closed. New ports are added,
-    /// but not opened yet.
+    /// Updates `self.ports` to match the plan's listeners. Existing ports get their new routes, and
+    /// ports that have left the plan are closed. New ports are added, but not opened yet.
     fn update_ports(&mut self, by_target: &[Option<Arc<Planned>>]) {
         let mut old_ports = std::mem::take(&mut self.ports);
         old_ports.retain(|port| !port.has_drained());
@@ -350,9 +343,8 @@ impl Sidecar {
                 self.backends.fault.get_or_insert_with(|| fault.clone());
             }
             let virtual_hosts = Arc::new(virtual_hosts);
-            // A port that is draining only finishes its open connections, and never accepts new
-            // ones again. So if the configuration wants this address to accept connections, a new
-            // port is needed, unless the loop below finds an old one that is not draining.
+            // A draining port never accepts connections again, so its address may need a new port
+            // beside it.
             let mut needs_new_port = !planned.is_draining;
             for mut port in old_ports.extract_if(.., |port| port.address == planned.address) {
                 port.update(&self.plan, planned, virtual_hosts.clone());
@@ -426,8 +418,8 @@ impl Sidecar {
         }
     }
 
-    /// Returns why a part of the proxy's configuration does not work, such as a port that cannot be
-    /// opened. Returns `None` if everything works.
+    /// Returns why a part of the plan does not work, such as a port that cannot be opened. Returns
+    /// `None` if everything works.
     fn fault(&self) -> Option<String> {
         let mut active_ports = self.ports.iter().filter(|port| !port.is_draining);
         active_ports
@@ -445,8 +437,8 @@ impl Sidecar {
         }
     }
 
-    /// Tells the agent which version of its configuration the proxy has applied, and whether any
-    /// part of it has failed.
+    /// Tells the agent which version of the plan the proxy has applied, and whether any part of it
+    /// has failed.
     fn report_version(&self) {
         let report = match (self.plan.version, self.fault()) {
             (NO_VERSION, _) => return,
@@ -476,8 +468,8 @@ impl Sidecar {
 }
 
 impl Port {
-    /// Applies a new proxy configuration, `plan`, to this port. `planned` is the listener in that
-    /// configuration that has this port's address.
+    /// Applies a new `plan` to this port. `planned` is the plan's listener with this port's
+    /// address.
     fn update(&mut self, plan: &Plan, planned: &plan::Listener, virtual_hosts: Arc<VirtualHosts>) {
         self.listener.virtual_hosts.send_replace(virtual_hosts);
         let begins_to_drain = planned.is_draining && !self.is_draining;

@@ -39,12 +39,8 @@ use crate::traces::{TracedSession, is_traced};
 /// How long the result of a test connection to the application is cached. Any client can ask for
 /// such a test, so without the cache a client could flood the application with connections.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(5);
-/// The timeout for a test connection from the proxy to its application.
-///
-/// The command `tribune why connection` asks for this test by starting a TLS handshake with a
-/// special server name. The proxy completes that handshake only if the application accepts the test
-/// connection. So this timeout must be shorter than the command's own, or the command would get no
-/// result.
+/// The timeout for a test connection from the proxy to its application. It must be shorter than the
+/// timeout of `tribune why connection`, which asks for the test and would otherwise get no result.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Listener {
@@ -90,6 +86,7 @@ pub(crate) struct VirtualHost {
 }
 
 impl VirtualHosts {
+    /// Builds a virtual host for each of the *sites* that the plan lists for a listener.
     pub fn new(
         planned_listener: &plan::Listener,
         http: &MeshHttp,
@@ -101,7 +98,6 @@ impl VirtualHosts {
         let plan::Listener {
             role,
             connections_max,
-            needs_tls13,
             ..
         } = *planned_listener;
         let is_inbound = role == Role::Inbound;
@@ -119,19 +115,8 @@ impl VirtualHosts {
             }
 
             let identity = identities.get(&site.service);
-            // `server` fails only if the crypto provider supports none of the TLS versions.
-            let mut tls =
-                identity.and_then(|identity| identity.server(is_inbound, needs_tls13).ok());
-            if let Some(tls) = &mut tls {
-                if role == Role::TlsIngress
-                    && let Some(public_tls) = public_tls
-                {
-                    public_tls.add_to(tls);
-                }
-                if site.offers_http2(role) {
-                    tls.alpn_protocols = tribune_balancer::proxy::http_protocols();
-                }
-            }
+            let tls = identity
+                .and_then(|identity| server_tls(identity, planned_listener, site, public_tls));
 
             hosts.push(Arc::new(VirtualHost {
                 service: site.service.clone(),
@@ -167,9 +152,8 @@ impl VirtualHosts {
     /// Returns the virtual host for a TLS server name. A caller that sends no server name gets
     /// the first virtual host, provided that all virtual hosts belong to the same service.
     pub fn find(&self, server_name: &str) -> Option<&Arc<VirtualHost>> {
-        // The TLS server name that a client sends ends with the mesh's trust domain.
-        // `host.server_name` holds only the part before the trust domain, so compare it as a
-        // prefix.
+        // A client's TLS server name ends with the mesh's trust domain, which `host.server_name`
+        // lacks. So compare it as a prefix.
         let named = self
             .hosts
             .iter()
@@ -189,6 +173,30 @@ impl VirtualHosts {
             .iter()
             .find(|virtual_host| virtual_host.service == service)
     }
+}
+
+/// Builds the TLS settings with which a listener serves one of its sites. Returns `None` only if
+/// the crypto provider supports none of the TLS versions.
+fn server_tls(
+    identity: &Arc<Identity>,
+    planned_listener: &plan::Listener,
+    site: &plan::Site,
+    public_tls: Option<&PublicTls>,
+) -> Option<ServerConfig> {
+    let role = planned_listener.role;
+    let is_mutual = role == Role::Inbound;
+    let mut tls = identity
+        .server(is_mutual, planned_listener.needs_tls13)
+        .ok()?;
+    if role == Role::TlsIngress
+        && let Some(public_tls) = public_tls
+    {
+        public_tls.add_to(&mut tls);
+    }
+    if site.offers_http2(role) {
+        tls.alpn_protocols = tribune_balancer::proxy::http_protocols();
+    }
+    Some(tls)
 }
 
 /// Returns the address of the local application behind a sidecar's inbound listener. That
@@ -231,8 +239,8 @@ impl Listener {
         let is_http = false;
         let is_allowed = virtual_host.policy.of(caller).allows_connection(is_http);
         counters.add_request(is_allowed);
-        // If the intentions deny this connection, it was counted as denied above. Do not count it
-        // as an error too, because it would have been refused even without the connection limit.
+        // A denied connection is no error, because it would have been refused even without the
+        // connection limit.
         if is_allowed {
             counters.add_error();
             counters.note_cause(FailureCause::AtLimit);
@@ -315,9 +323,8 @@ impl Acceptor for Listener {
             Err(error) => return refuse(&format!("the TLS handshake failed: {error}")),
         };
         let caller = tls.and_then(|tls| identity_of(tls.peer_certificates()?.first()?));
-        // The inbound listener takes calls from the mesh, so it refuses a caller whose certificate
-        // names no service. Other listeners do not ask for a client certificate. An identity there
-        // would be unexpected, so it is refused too.
+        // A caller from the mesh must have a certificate that names a service. Other listeners ask
+        // for no certificate, so an identity there is unexpected, and is refused too.
         let needs_identity = virtual_hosts.role == Role::Inbound;
         let has_identity = caller.is_some();
         if has_identity != needs_identity {
@@ -329,9 +336,8 @@ impl Acceptor for Listener {
         let server_name = tls.and_then(ServerConnection::server_name);
         let virtual_host = virtual_hosts.find(server_name.unwrap_or_default())?;
         if self.is_at_limit(virtual_hosts.connections_max) {
-            // Count the refused connection as a call only for a TCP service. For an HTTP service,
-            // the counters count requests rather than connections, and this connection has not sent
-            // a request.
+            // An HTTP service counts requests rather than connections, so the refusal counts as a
+            // call only for a TCP service.
             if !virtual_host.is_http
                 && let Some(caller) = caller
             {

@@ -24,10 +24,8 @@ use crate::tls::{Expected, Identity};
 /// How many pairs of source and destination are counted separately. Further callers are counted
 /// together, under the source `*`.
 const PAIRS_MAX: usize = 4096;
-/// A proxy counts its calls separately for each pair of a calling and a called service. One
-/// `Report::Traffic` lists at most this many pairs for incoming calls, and as many again for
-/// outgoing calls. That keeps the report below the agent's limit on the size of a request, even if
-/// every pair includes latencies.
+/// The most pairs of services in one `Report::Traffic`, for incoming and for outgoing calls each.
+/// That keeps the report below the agent's limit on the size of a request, even with latencies.
 const REPORTED_PAIRS_MAX: usize = 100;
 /// The most bytes of callers' names in one `Report::Calls`. With the few numbers for each of up to
 /// `PAIRS_MAX` callers, the report stays below the agent's limit of 1 MiB for a request.
@@ -113,19 +111,13 @@ impl Monitor {
         };
         let mut state = self.state();
         let is_below_soft_limit = state.pairs.len() < PAIRS_MAX || state.pairs.contains_key(&key);
-        // The proxy counts calls separately for each pair of a calling and a called service. Once
-        // it has `PAIRS_MAX` pairs, it counts all new callers together under the name `*`.
-        //
-        // A caller without a certificate has an empty name, and is not merged into `*`. Its calls
-        // cannot be attributed to any service, and the empty name is what keeps them out of the
-        // reports to the agent.
+        // Count further callers together under `*`. A caller without a certificate keeps its empty
+        // name, which is what keeps its calls out of the reports to the agent.
         if !is_below_soft_limit && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
-        // `state.pairs` has counters for each pair of a calling and a called service. Beyond
-        // `PAIRS_MAX` pairs, the code above merges all new callers into one, but each new called
-        // service still adds an entry. To bound the memory, add no entries at all beyond twice
-        // `PAIRS_MAX`. Calls that would need one get counters that nobody reads.
+        // Each new destination still adds a pair, so a second limit bounds the memory. Calls beyond
+        // it get counters that nobody reads.
         let is_below_hard_limit =
             state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
         let counters = if is_below_hard_limit {
@@ -265,10 +257,8 @@ impl Monitor {
 }
 
 impl State {
-    /// Adds the counts of incoming calls to `by_service`, under the name of the called service.
-    /// `Incoming::report` decides for each calling service whether its counts are due. Callers
-    /// without a certificate are left out, because they have no service name under which to report
-    /// them.
+    /// Adds the incoming calls whose report is due to `by_service`, under the name of the called
+    /// service. Callers without a certificate have no service name, and are left out.
     fn collect_received_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
         for (key, incoming) in &mut self.pairs {
             let has_certificate = !key.source.is_empty();
@@ -279,19 +269,16 @@ impl State {
         }
     }
 
-    /// The proxy calls this once per second, to prepare its reports to the agent. For each
-    /// destination whose report is due, it adds the counts of outgoing calls to `by_service`, under
-    /// the name of the calling service. A report is due at regular intervals for a while after a
-    /// call has failed.
+    /// Adds the outgoing calls whose report is due to `by_service`, under the name of the calling
+    /// service.
     fn collect_sent_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
         for callee in &mut self.callees {
             let Some(calls) = callee.calls.report(self.seconds) else {
                 continue;
             };
             let destination = callee.expected.service.borrow().clone();
-            // If an upstream is a prepared query, the proxy learns the name of the called service
-            // only from the query's first result. Until then, `destination` holds the query's name
-            // or id. An id must not be reported, because anybody who knows it can run the query.
+            // Until a prepared query has its first result, `destination` is the query's name or id.
+            // An id must not be reported, because anybody who knows it can run the query.
             if !is_uuid(&destination) {
                 let report = by_service.entry(callee.source.clone()).or_default();
                 report.sent.push(SentCalls {
@@ -306,12 +293,10 @@ impl State {
 
 /// Turns the call statistics of one service into reports of limited size for the agent.
 ///
-/// There are two formats. `Report::Calls` only says how many calls were received, while the newer
-/// `Report::Traffic` also has errors, latencies and sent calls. Older agents and servers refuse
-/// `Report::Traffic`, and the proxy must then send a second request with `Report::Calls`. To avoid
-/// that, this function uses `Report::Calls` whenever that format can hold all the data.
+/// The older format `Report::Calls` is used whenever it can hold all the data. Older agents and
+/// servers refuse `Report::Traffic`, and the proxy must then send a second request.
 fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
-    if fits_report_of_counts(&calls) {
+    if fits_older_format(&calls) {
         let counts = calls.counts();
         return vec![Report::Calls(calls.service, counts)];
     }
@@ -331,7 +316,7 @@ fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
 /// Returns true if `calls` can be sent as one `Report::Calls`, the older of the two report formats.
 /// That format has no fields for outgoing calls, errors or latencies, and limits the total length
 /// of the callers' names.
-fn fits_report_of_counts(calls: &CallReport) -> bool {
+fn fits_older_format(calls: &CallReport) -> bool {
     let has_only_counts =
         |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;
     let names_bytes: usize = calls

@@ -74,26 +74,11 @@ impl Route {
                 service: route.service.clone(),
                 why,
             })?;
-        let retries = RetryPolicy {
-            // A route may list the HTTP statuses on which to retry a request, but not say how often
-            // to retry. It then gets one retry.
-            count: route
-                .retries
-                .clamp(1, plan::RETRIES_MAX)
-                .try_into()
-                .unwrap_or(1),
-            statuses: route.retry_statuses.clone(),
-            // A route can also ask to retry a request that gets no response at all. The proxy's
-            // configuration encodes that as the made-up status code `RETRY_ON_RESET` in the list of
-            // statuses to retry.
-            on_reset: route.retry_statuses.contains(&plan::RETRY_ON_RESET),
-        };
-        let has_retries = route.retries > 0 || !retries.statuses.is_empty();
         Ok(Route {
             host: route.host.clone(),
             condition,
             prefix_rewrite: route.prefix_rewrite.clone(),
-            retries: has_retries.then(|| retries.into()),
+            retries: retry_policy(route),
             splits: route
                 .splits
                 .iter()
@@ -115,9 +100,8 @@ impl Route {
                 return false;
             }
         }
-        // `matches` is also used for intentions. For an intention that denies requests, it matches
-        // more loosely, for example by treating `get` as `GET`, so that a caller cannot evade the
-        // rule. A route needs the ordinary, exact matching.
+        // A route needs exact matching. Only an intention that denies requests matches more
+        // loosely, so that a caller cannot evade it.
         let is_deny_rule = false;
         with_request(head, |request| {
             self.condition
@@ -139,6 +123,22 @@ impl Route {
         }
         Ok(())
     }
+}
+
+/// Returns how a route retries its requests, or `None` if it does not.
+fn retry_policy(route: &plan::Route) -> Option<Arc<RetryPolicy>> {
+    let has_retries = route.retries > 0 || !route.retry_statuses.is_empty();
+    if !has_retries {
+        return None;
+    }
+    // A route that lists statuses to retry, but no count, gets one retry.
+    let count = route.retries.clamp(1, plan::RETRIES_MAX);
+    Some(Arc::new(RetryPolicy {
+        count: count.try_into().unwrap_or(1),
+        statuses: route.retry_statuses.clone(),
+        // This made-up status asks to retry a request that gets no response at all.
+        on_reset: route.retry_statuses.contains(&plan::RETRY_ON_RESET),
+    }))
 }
 
 impl Split {
@@ -198,10 +198,8 @@ pub(crate) fn choose<'a>(
     let split = route.random_split().ok_or_else(unusable)?;
     let planned = match &*split.targets {
         [only] => only,
-        // `targets` lists the destinations in failover order. Choose the first one with the lowest
-        // `rank`. The rank is 0 if a destination has a working instance or its instances are not
-        // known yet, 1 if it has only doubtful ones, such as ejected instances, and 2 if it has no
-        // instance to try.
+        // Choose the first target with the best (lowest) rank. Working or not yet known instances
+        // rank best, then doubtful ones such as ejected instances, and then none at all.
         targets => targets
             .iter()
             .min_by_key(|target| target.backend.rank())
@@ -215,9 +213,8 @@ pub(crate) fn choose<'a>(
         if !policies.is_empty() {
             key = with_request(head, |request| hash_key(policies, request, sender.origin));
         }
-        // A route can add headers to the request and to the response, and their values may contain
-        // variables that refer to the request. Fill in the variables of both before editing the
-        // request, so that they reflect what the client has sent.
+        // Header values may contain variables that refer to the request. Fill them in before
+        // editing the request, so that they reflect what the client has sent.
         if let Some(filled) = response_headers.filled(head, sender) {
             response_headers = filled.into();
         }
@@ -245,8 +242,7 @@ fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u
             Some(HashField::Header) => (request.header)(name).pop(),
             Some(HashField::QueryParameter) => request.parameter(name).map(str::to_owned),
             Some(HashField::Cookie) => cookie(request, name),
-            // A hash policy in Consul's load balancer settings names either a `Field` of the
-            // request or `SourceIP`. This one has no `Field`, so hash the client's IP address.
+            // A hash policy without a `Field` asks for `SourceIP`, the client's address.
             None => Some(client.to_string()),
         };
         if let Some(value) = value {

@@ -40,11 +40,11 @@ use crate::routing::{SelectedTarget, check_slashes, choose, find_route, with_req
 
 pub(crate) struct Connection {
     monitor: Arc<Monitor>,
-    /// Receives the listener's virtual hosts whenever the proxy's configuration changes.
+    /// Receives the listener's virtual hosts whenever the plan changes.
     plan_changes: RefCell<watch::Receiver<Arc<VirtualHosts>>>,
     current: RefCell<Current>,
     /// The kind of listener (such as inbound or ingress) that accepted the connection. `role` and
-    /// `is_http` stay fixed even if the proxy's configuration changes later.
+    /// `is_http` stay fixed even if the plan changes later.
     role: Role,
     is_http: bool,
     addresses: Addresses,
@@ -55,22 +55,19 @@ pub(crate) struct Connection {
     counters: Arc<Counters>,
     /// True once the intentions have allowed this connection, or a request on it.
     was_allowed: Cell<bool>,
-    /// The requests that are in progress, so that a change of the intentions can end them. Finished
-    /// requests are removed only when the vector is full, because scanning it for every new request
-    /// would be slow.
+    /// The requests that are in progress, so that a change of the intentions can end them. It may
+    /// also hold finished ones.
     open_exchanges: RefCell<Vec<Weak<OpenExchange>>>,
     /// Counts this connection towards the listener's limit until it is dropped.
     _counted: Arc<()>,
 }
 
-/// The virtual host and the intention that apply to a connection under the proxy's newest
-/// configuration.
+/// The virtual host and the intention that apply to a connection under the newest plan.
 struct Current {
     virtual_host: Arc<VirtualHost>,
     intention: Arc<Intention>,
-    /// False if `virtual_host` has been removed from the proxy's configuration, for example along
-    /// with a service subset. Requests that are in progress on the connection may then finish, but
-    /// new ones are refused.
+    /// False if `virtual_host` has left the plan, for example along with a service subset. Requests
+    /// in progress may then finish, but new ones are refused.
     is_host_planned: bool,
 }
 
@@ -165,9 +162,8 @@ impl Connection {
             intention,
             is_host_planned,
         } = &*self.current.borrow();
-        // If the request comes from another service in the mesh, normalize its headers and path as
-        // the `mesh` configuration entry specifies. Depending on that entry, a path with escaped
-        // slashes is answered with a redirect.
+        // Normalize a request from the mesh as the `mesh` configuration entry specifies. That may
+        // answer a path with escaped slashes with a redirect.
         if let Some(head) = request.as_deref_mut()
             && let Some(caller) = &self.caller_header
             && let Some(redirect) = virtual_host.normalizer.apply(head, caller)?
@@ -184,21 +180,30 @@ impl Connection {
         if is_from_outside_mesh && let Some(head) = request.as_deref_mut() {
             self.clean_outside_request(virtual_host, head)?;
         }
+        self.route_allowed(virtual_host, request, origin)
+    }
 
+    /// Chooses the route and the target of a request or TCP connection that the intentions allow.
+    fn route_allowed(
+        self: &Rc<Self>,
+        virtual_host: &VirtualHost,
+        request: Option<&mut Parts>,
+        origin: IpAddr,
+    ) -> Result<Decision, Refusal> {
         let keeps_head = self.role == Role::Inbound || virtual_host.access_log.is_some();
-        let head = if keeps_head {
+        let kept_head = if keeps_head {
             request.as_deref().cloned()
         } else {
             None
         };
         let began = Instant::now();
         let Some(route) = find_route(&virtual_host.routes, request.as_deref()) else {
-            self.log(head.as_ref(), Some(StatusCode::NOT_FOUND), began);
+            self.log(kept_head.as_ref(), Some(StatusCode::NOT_FOUND), began);
             let text = "no route matches this host and path";
             return Err(Refusal::new(StatusCode::NOT_FOUND, text));
         };
         if route.is_probe {
-            self.log(head.as_ref(), Some(StatusCode::OK), began);
+            self.log(kept_head.as_ref(), Some(StatusCode::OK), began);
             return Ok(Decision::Respond(Reply::text(StatusCode::OK, "LIVE\n")));
         }
         let sender = Sender {
@@ -211,13 +216,14 @@ impl Connection {
             key,
             retries,
             response_headers,
-        } = selected.inspect_err(|refusal| self.log(head.as_ref(), Some(refusal.status), began))?;
+        } = selected
+            .inspect_err(|refusal| self.log(kept_head.as_ref(), Some(refusal.status), began))?;
 
         let is_for_application = planned.target.source.kind == SourceKind::Address;
         let exchange = Rc::new(OpenExchange {
             connection: self.clone(),
             response_headers,
-            head,
+            head: kept_head,
             is_revoked: Cell::new(false),
             waker: Cell::new(None),
             began,
@@ -276,7 +282,7 @@ impl Connection {
         })
     }
 
-    /// Updates `self.current` if the proxy's configuration has changed since the last call.
+    /// Updates `self.current` if the plan has changed since the last call.
     fn refresh(&self) {
         let mut plan_changes = self.plan_changes.borrow_mut();
         if plan_changes.has_changed().unwrap_or(false) {
@@ -285,9 +291,9 @@ impl Connection {
         }
     }
 
-    /// Returns the virtual host and the intention that apply to this connection under the new
-    /// configuration `virtual_hosts`. If the listener has stopped serving the connection's
-    /// destination service, the result denies all calls.
+    /// Returns the virtual host and the intention that apply to this connection under a new plan's
+    /// `virtual_hosts`. If the listener no longer serves the connection's destination service, the
+    /// result denies all calls.
     fn current_under(&self, virtual_hosts: &VirtualHosts) -> Current {
         let earlier = self.current.borrow().virtual_host.clone();
         let denied = Current {
@@ -298,8 +304,8 @@ impl Connection {
         if virtual_hosts.role != self.role {
             return denied;
         }
-        // The new configuration may give the connection's TLS server name to another service. An
-        // inbound connection must not switch to that service, because its caller has verified the
+        // The new plan may give the connection's TLS server name to another service. An inbound
+        // connection must not switch to that service, because its caller has verified the
         // certificate of the original one.
         let may_serve = |virtual_host: &&Arc<VirtualHost>| {
             self.role != Role::Inbound || virtual_host.service == earlier.service
@@ -312,11 +318,9 @@ impl Connection {
                 is_host_planned: true,
             };
         }
-        // A gateway has one virtual host for each TLS server name that it serves, such as one for
-        // each subset of a service. The virtual host for which this connection was opened has been
-        // removed from the configuration. If another one serves the same service, use its
-        // intentions. Otherwise the connection would count as denied and be closed, cutting off
-        // requests that are still running.
+        // The connection's virtual host has left the plan. A gateway may have another one for the
+        // same service, as for another subset. Use its intentions, so that running requests are not
+        // cut off.
         match virtual_hosts.of_service(&earlier.service) {
             Some(other) => Current {
                 virtual_host: earlier,
@@ -344,16 +348,13 @@ impl Connection {
                 &intention.name,
             )
         };
-        // Close the connection if it was allowed earlier, but the new intention denies it. An
-        // intention with HTTP rules does not deny an HTTP connection as a whole, so its open
-        // requests are checked one by one below.
-        //
         // A connection that has never been allowed need not be closed here. It has forwarded
         // nothing, and `authorize` checks it before it does.
         if self.was_allowed.get() && !intention.allows_connection(self.is_http) {
             log_closing();
             return Verdict::Close;
         }
+        // Only an intention with HTTP rules can deny single requests on an allowed connection.
         if !intention.reads_requests() {
             return Verdict::Keep;
         }
@@ -573,9 +574,9 @@ impl Exchange for OpenExchange {
 
 impl Drop for OpenExchange {
     fn drop(&mut self) {
-        // Record how the call has ended, in case that has not happened yet. An HTTP request without
-        // a response status counts as abandoned by its client. `CallOutcome` counts each call only
-        // once, so it is harmless if the result was already recorded.
+        // An HTTP request without a response status counts as abandoned by its client.
+        // `CallOutcome` counts each call only once, so it is harmless if the result was already
+        // recorded.
         let is_unanswered = self.status.get().is_none();
         if self.connection.is_http && is_unanswered {
             let waited = self.began.elapsed();

@@ -1,5 +1,9 @@
 //! Mutual TLS between services. A renewed certificate takes effect with the next handshake.
 //!
+//! An `Identity` holds one service's certificate and the trusted roots. It builds the TLS settings
+//! for both ends of a call, and verifies the peers. `Identity::probe` makes a test connection to
+//! another proxy.
+//!
 //! Invariant: each handshake verifies the peer's certificate chain, validity period and trust
 //! domain. No TLS session is resumed.
 
@@ -257,7 +261,7 @@ impl Identity {
             let server_name = ServerName::try_from(server_name.to_owned()).ok()?;
             let stream = TcpStream::connect(address).await.ok()?;
             let tls = ClientConnection::new(config, server_name).ok()?;
-            Some(begin_handshake(tls, stream).await)
+            Some(handshake_until_verified(tls, stream).await)
         };
         let Ok(Some(handshake)) = tokio::time::timeout(PROBE_TIME_MAX, trial).await else {
             return Probe::Unreachable;
@@ -321,7 +325,10 @@ pub(crate) fn certified_from_pem(chain: &str, key: &Secret<String>) -> Result<Ce
 /// The check usually has no client certificate, and a proxy logs a warning about a client that
 /// presents none. In TLS 1.3, the client's turn to present it comes after the server's certificate.
 /// Hanging up before that turn avoids the warning.
-async fn begin_handshake(mut tls: ClientConnection, mut stream: TcpStream) -> io::Result<()> {
+async fn handshake_until_verified(
+    mut tls: ClientConnection,
+    mut stream: TcpStream,
+) -> io::Result<()> {
     while tls.is_handshaking() {
         let mut bytes = Vec::new();
         while tls.wants_write() {

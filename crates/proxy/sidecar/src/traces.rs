@@ -142,25 +142,22 @@ impl Handler for TracedSession {
         _: Dispatch<'a>,
     ) -> MaybePending<'a> {
         let origin = address.resolve(&head.headers);
+        // Only a trusted front proxy can report a client address other than its own.
+        let is_via_trusted_proxy = origin != self.client;
         let client = Client {
             address: origin,
             // Only a trusted peer may dictate whether the request is traced. A sidecar trusts all
-            // of its peers. An ingress gateway faces the public, so it trusts only a front proxy
-            // that is configured as trusted. Only such a proxy can make `origin`, the original
-            // client's address, differ from `self.client`, the address of the connection's peer.
-            is_trusted: !self.role.is_ingress() || origin != self.client,
+            // of its peers, but an ingress gateway faces the public, and trusts only a configured
+            // front proxy.
+            is_trusted: !self.role.is_ingress() || is_via_trusted_proxy,
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };
         let record = Record::begin(self.recorder.clone(), client, Some(&mut *head));
-        // Let the wrapped `Connection` authorize and route the request, exactly as it would without
-        // tracing.
         let mut decision = self.inner.clone().route(Some(head), origin);
         match &mut decision {
             Ok(Decision::Forward(forward)) => {
-                // `record` is this request's tracing span, which must end when the forwarded
-                // request does. `forward.exchange` is the object that is notified of the request's
-                // progress. So wrap it in a `TracedExchange`, which ends the span when it is
-                // dropped. The field is set for every forwarded request.
+                // Each forwarded request has an exchange that observes its progress. Wrap it, so
+                // that the span ends when the request does.
                 if let Some(inner) = forward.exchange.take() {
                     forward.exchange = Some(Rc::new(TracedExchange {
                         inner,

@@ -15,6 +15,13 @@ use tribune_cli_base::Command;
 use self::habits::{FLAG_HABITS, HABITS, SYNONYMS};
 use crate::command_table::COMMANDS;
 
+/// The parent of the commands at the top level.
+const NO_PARENT: &str = "";
+/// The maximum number of suggestions. A longer list would be no more useful than the help text.
+const SUGGESTIONS_MAX: usize = 3;
+/// The minimum length of an abbreviation. A shorter prefix would match too many commands.
+const ABBREVIATION_CHARS_MIN: usize = 3;
+
 /// Returns the error for `words` that are not a subcommand of `parent`, with a suggestion if there
 /// is one. `parent` is empty at the top level. Returns `None` if `words` is empty.
 pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> {
@@ -38,13 +45,10 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
 }
 
 /// Returns a "Did you mean" hint for the failed command `name`, if the user seems to have meant its
-/// `arguments` as a subcommand. For example, `keyring` has no subcommands, so `keyring list` fails,
-/// and the hint suggests `keyring -list`.
+/// `arguments` as a subcommand. For example, `keyring list` yields `keyring -list`.
 ///
-/// The search first looks for a match without typos among all known ways to write a command,
-/// including the commands of tools such as kubectl. If that finds nothing, it allows typos, but
-/// only against the full names of Tribune's commands. For example, `lb route` then suggests `lb
-/// routes`.
+/// A phrase that matches without typos wins. Typos are allowed only against the full names of
+/// Tribune's commands, so that `lb route` yields `lb routes`.
 pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<String> {
     let spelled_right = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
     let whole_names = command_phrases().filter(|phrase| phrase.omitted == 0);
@@ -105,8 +109,7 @@ struct Phrase {
     line: &'static str,
 }
 
-/// Returns everything against which a mistyped command is compared: Tribune's own commands, and the
-/// commands that users may know from other tools. Each comes with the Tribune command to suggest.
+/// Returns all phrases: the commands of other tools, and Tribune's own.
 fn phrases() -> impl Iterator<Item = Phrase> {
     let habits = HABITS.iter().flat_map(|(typed, lines)| {
         lines.iter().map(move |line| Phrase {
@@ -154,8 +157,8 @@ impl Match {
     }
 }
 
-/// How well a known way to write a command, such as `kv get`, matches the words that the user
-/// typed. Lower is better, and the fields are compared in order.
+/// How well a phrase matches the words that the user typed. Lower is better, and the fields are
+/// compared in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     word_count: Reverse<usize>,
@@ -171,9 +174,9 @@ struct Distance {
     synonyms: usize,
 }
 
-/// Finds the `phrases` (known ways to write a command) that best match the `words` that the user
-/// typed after the command `parent`. Returns `None` if none matches, or if so many match equally
-/// well that listing them would not help.
+/// Finds the `phrases` that best match the `words` that the user typed after the command `parent`.
+/// Returns `None` if none matches, or if so many match equally well that listing them would not
+/// help.
 fn best_match(
     phrases: impl Iterator<Item = Phrase>,
     parent: &str,
@@ -197,9 +200,8 @@ fn best_match(
     Some(Match { rank: best, lines })
 }
 
-/// Ranks how well `phrase`, a known way to write a command, matches what the user typed. The phrase
-/// must start with `parent` and have at least one more word. Each of those further words must
-/// resemble the word at the same position in `words`. Otherwise, the result is `None`.
+/// Ranks how well `phrase` matches the `words` typed after `parent`. Returns `None` unless the
+/// phrase is `parent` followed by words that each resemble the typed word at the same position.
 fn rank(phrase: &Phrase, parent: &str, words: &[String]) -> Option<Rank> {
     let parent_words: Vec<_> = parent.split_whitespace().collect();
     let rest = phrase
@@ -253,10 +255,3 @@ fn spelling_distance(typed: &str, known: &str) -> Option<usize> {
     }
     Some(2 * edits)
 }
-
-/// The parent of the commands at the top level.
-const NO_PARENT: &str = "";
-/// The maximum number of suggestions. A longer list would be no more useful than the help text.
-const SUGGESTIONS_MAX: usize = 3;
-/// The minimum length of an abbreviation. A shorter prefix would match too many commands.
-const ABBREVIATION_CHARS_MIN: usize = 3;

@@ -4,9 +4,9 @@
 //! settings and their connection pools. `Families` finds a family by its `FamilyKey`. It holds only
 //! weak references, so a family is dropped with its last backend.
 //!
-//! `FamilyKey::of` chooses the `Security`, and `build_tls` turns it into TLS settings, which
-//! `trust` caches. The handshake's server name is the first that exists of: the mesh's name for the
-//! service, `instance_server_name`, a name from a service tag, and the instance's own host.
+//! `FamilyKey::of` chooses the `Security`, and `build_tls` turns it into TLS settings. The
+//! handshake's server name is the first that exists of: the mesh's name for the service,
+//! `instance_server_name`, a name from a service tag, and the instance's own host.
 
 use std::collections::HashMap;
 use std::io;
@@ -30,9 +30,11 @@ use crate::accept::proxy_protocol;
 use crate::config::Config;
 use crate::tls::lifetime_until_expiry;
 
-/// Creates the load balancer's backends. Backends that connect to their instances in the same way
-/// share one `Family`, which holds their settings and connection pools. This type keeps track of
-/// those families.
+/// The connect timeout for a server outside the catalog. The timeout covers a DNS lookup and a
+/// handshake, possibly with another continent.
+const EXTERNAL_CONNECT_TIME_MAX: GoDuration = GoDuration::from_secs(5);
+
+/// Creates the load balancer's backends, and keeps track of the families that they share.
 pub(super) struct Families {
     config: Arc<Config>,
     by_key: HashMap<FamilyKey, CachedFamily>,
@@ -47,17 +49,14 @@ struct CachedFamily {
     server_name: Option<ServerNameSource>,
 }
 
-/// Describes how a backend connects to its instances. Backends with equal keys share one `Family`,
-/// which means that they use the same settings and connection pools.
+/// Describes how a backend connects to its instances. Backends with equal keys share one `Family`.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct FamilyKey {
     is_tcp: bool,
     is_http2: bool,
     security: Security,
-    /// The TLS server name that a service tag sets with `host=NAME`. It is sent in the handshake
-    /// and expected in the instance's certificate. This is `None` if no tag sets a name, if the
-    /// backend uses the mesh or no TLS, or if the balancer's setting `instance_server_name`
-    /// overrides the tag.
+    /// The TLS server name that a service tag sets with `host=NAME`. It applies only to TLS outside
+    /// the mesh, and only if the setting `instance_server_name` is empty.
     tagged_server_name: Option<String>,
     proxy_protocol: Option<ProxyProtocol>,
     /// True for a server outside the catalog, such as an authentication server. The load balancer's
@@ -88,8 +87,8 @@ struct Selected {
 }
 
 /// The TLS settings for connections to instances.
-struct InstanceTrust {
-    tls: Arc<ClientConfig>,
+struct FamilyTls {
+    config: Arc<ClientConfig>,
     /// Supplies the server name for TLS handshakes. It is set only for a service in the mesh.
     server_name: Option<ServerNameSource>,
 }
@@ -178,11 +177,6 @@ impl Families {
         ok_or_log(BY_HOST, self.create_by_host())
     }
 
-    /// Creates the backend for the setting `service = "*"`, with which each request's host name
-    /// selects the service.
-    ///
-    /// Also returns a channel that announces each service when a request selects it, so that the
-    /// caller can look up its instances in the catalog.
     fn create_by_host(&self) -> Result<(Arc<Backend>, mpsc::Receiver<Instances>), BackendError> {
         let Config {
             balancer,
@@ -190,17 +184,15 @@ impl Families {
             ..
         } = &*self.config;
         let family_key = FamilyKey::of(&BackendKey::of(BY_HOST), balancer);
-        let trust = build_tls(&self.config, &family_key)?;
-        let tls = trust.map(|trust| trust.tls);
+        let tls = build_tls(&self.config, &family_key)?.map(|tls| tls.config);
         let (family, selected_services) = Family::new(balancer.clone(), tls, own_place.clone())?;
         let mut backend = Backend::member(&family, BY_HOST);
         backend.lifetimes = self.lifetimes(&family_key);
         Ok((Arc::new(backend), selected_services))
     }
 
-    /// Creates a backend for `service`. It shares a `Family` (connection settings and pools) with
-    /// all other backends that have the same `family_key`. The first such backend creates the
-    /// `Family`.
+    /// Creates a backend for `service` in the family for `family_key`. The first such backend
+    /// creates the family.
     fn backend_in_family(
         &mut self,
         family_key: &FamilyKey,
@@ -208,7 +200,7 @@ impl Families {
     ) -> Result<Backend, BackendError> {
         let (family, server_name) = match self.find_live(family_key) {
             Some(existing) => existing,
-            None => self.create(family_key)?,
+            None => self.create_family(family_key)?,
         };
         let mut backend = Backend::member(&family, service);
         backend.is_http2 = family_key.is_http2;
@@ -218,8 +210,7 @@ impl Families {
         Ok(backend)
     }
 
-    /// Returns the cached `Family` (shared connection settings and pools) for `family_key`, or
-    /// `None` if no backend uses one at the moment.
+    /// Returns the cached family for `family_key`, or `None` if no backend uses one at the moment.
     fn find_live(&self, family_key: &FamilyKey) -> Option<(Arc<Family>, Option<ServerNameSource>)> {
         let cached = self.by_key.get(family_key)?;
         Some((cached.family.upgrade()?, cached.server_name.clone()))
@@ -236,24 +227,17 @@ impl Families {
         }
     }
 
-    fn create(
+    fn create_family(
         &mut self,
         family_key: &FamilyKey,
     ) -> Result<(Arc<Family>, Option<ServerNameSource>), BackendError> {
-        let trust = self.trust(family_key)?;
-        let (tls, server_name) = match trust {
-            Some(trust) => (Some(trust.tls), trust.server_name),
+        let (tls, server_name) = match self.cached_tls(family_key)? {
+            Some(tls) => (Some(tls.config), tls.server_name),
             None => (None, None),
         };
         let settings = family_key.settings(&self.config.balancer);
         let (family, _) = Family::new(settings, tls, self.config.own_place.clone())?;
-        // `by_key` holds weak references. Remove those whose `Family` has been dropped, but only
-        // when the map's size is a power of two. Scanning at every insertion would be slow, because
-        // the map has an entry for each mesh service that is called.
-        if self.by_key.len().is_power_of_two() {
-            self.by_key
-                .retain(|_, cached| cached.family.strong_count() > 0);
-        }
+        self.prune_dropped_families();
         let cached = CachedFamily {
             family: Arc::downgrade(&family),
             server_name: server_name.clone(),
@@ -262,24 +246,34 @@ impl Families {
         Ok((family, server_name))
     }
 
-    /// Returns the TLS client settings for connecting to instances with the options in
-    /// `family_key`, from the cache if possible. Returns `None` if those options call for no TLS.
-    fn trust(&mut self, family_key: &FamilyKey) -> Result<Option<InstanceTrust>, BackendError> {
+    /// Forgets the families that have been dropped, but only when the map's size is a power of two.
+    /// Scanning at every insertion would be slow, because the map has an entry for each mesh
+    /// service that is called.
+    fn prune_dropped_families(&mut self) {
+        if self.by_key.len().is_power_of_two() {
+            self.by_key
+                .retain(|_, cached| cached.family.strong_count() > 0);
+        }
+    }
+
+    /// Returns the TLS settings for a family, from the cache if possible. Returns `None` if the
+    /// family uses no TLS.
+    fn cached_tls(&mut self, family_key: &FamilyKey) -> Result<Option<FamilyTls>, BackendError> {
         let verifies = match family_key.security {
             Security::Tls { verifies } if !family_key.is_external => verifies,
             _ => return build_tls(&self.config, family_key),
         };
         if let Some(tls) = self.instance_tls.get(&verifies) {
-            return Ok(Some(InstanceTrust {
-                tls: tls.clone(),
+            return Ok(Some(FamilyTls {
+                config: tls.clone(),
                 server_name: None,
             }));
         }
-        let trust = build_tls(&self.config, family_key)?;
-        if let Some(trust) = &trust {
-            self.instance_tls.insert(verifies, trust.tls.clone());
+        let built = build_tls(&self.config, family_key)?;
+        if let Some(tls) = &built {
+            self.instance_tls.insert(verifies, tls.config.clone());
         }
-        Ok(trust)
+        Ok(built)
     }
 }
 
@@ -324,9 +318,8 @@ impl FamilyKey {
         }
     }
 
-    /// Returns the settings for connecting to the instances of the backends that share this
-    /// `FamilyKey`. The result combines the connection options in `self` with `balancer`, the
-    /// settings of the whole load balancer.
+    /// Returns the settings of this key's family: those of the whole `balancer`, adjusted by the
+    /// connection options in this key.
     fn settings(&self, balancer: &LoadBalancer) -> LoadBalancer {
         if self.is_external {
             return LoadBalancer {
@@ -363,10 +356,8 @@ impl FamilyKey {
 /// Returns the TLS server name from Fabio's tag option `host=NAME`, which sets both the `Host`
 /// header and the name that the instance must have in TLS.
 fn tagged_name(key: &BackendKey) -> Option<String> {
-    // Fabio's tag option `host=NAME` sets the TLS server name as well as the `Host` header. We copy
-    // that behaviour only for routes from service tags (`Subset::Declared`), which may have been
-    // written for Fabio. For a route from the configuration file, a fixed `Host` header has no
-    // effect on TLS.
+    // Only routes from service tags may have been written for Fabio. For a route from the
+    // configuration file, a fixed `Host` header has no effect on TLS.
     let (Subset::Declared(_), HostHeader::Fixed(fixed)) = (&key.subset, &key.host) else {
         return None;
     };
@@ -376,17 +367,14 @@ fn tagged_name(key: &BackendKey) -> Option<String> {
 }
 
 /// Builds the TLS settings for connections to instances. Returns `None` if they do not use TLS.
-fn build_tls(
-    config: &Config,
-    family_key: &FamilyKey,
-) -> Result<Option<InstanceTrust>, BackendError> {
+fn build_tls(config: &Config, family_key: &FamilyKey) -> Result<Option<FamilyTls>, BackendError> {
     let (mut tls, roots_error) = match family_key.security {
         Security::Plain => return Ok(None),
         Security::Mesh { ref service } => {
             let mesh = config.mesh.as_ref().ok_or(BackendError::NoIdentity)?;
             let (tls, server_name) = mesh(service, &config.balancer.datacenter)?;
-            return Ok(Some(InstanceTrust {
-                tls,
+            return Ok(Some(FamilyTls {
+                config: tls,
                 server_name: Some(server_name),
             }));
         }
@@ -404,8 +392,8 @@ fn build_tls(
     // with those settings, so return the error instead.
     match roots_error {
         Some(error) => Err(error.into()),
-        None => Ok(Some(InstanceTrust {
-            tls: Arc::new(tls),
+        None => Ok(Some(FamilyTls {
+            config: Arc::new(tls),
             server_name: None,
         })),
     }
@@ -417,7 +405,3 @@ fn ok_or_log<T>(service: &str, built: Result<T, BackendError>) -> Option<T> {
     }
     built.ok()
 }
-
-/// The connect timeout for a server outside the catalog. The timeout covers a DNS lookup and a
-/// handshake, possibly with another continent.
-const EXTERNAL_CONNECT_TIME_MAX: GoDuration = GoDuration::from_secs(5);

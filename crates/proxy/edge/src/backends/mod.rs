@@ -1,9 +1,9 @@
-//! The backends that routes use, and the instances that each of them has.
+//! The backends that routes use. A backend is a set of instances to which routes send traffic.
 //!
-//! A route reaches its backend through a `Slot`. A backend gets its instances in one of two ways.
-//! If its service *declares* routes in its tags, they arrive with those tags. Otherwise it has a
-//! `Source`, which is a catalog query of its own that a `CatalogWatch` *follows*. A change only
-//! marks a service as *stale*, and `Backends::fill` later updates the backends of stale services.
+//! A route reaches its backend through a `Slot`. If a service *declares* routes in its tags, the
+//! backend's instances arrive with those tags. Otherwise the backend has a catalog query of its
+//! own, a `Source`. A change only marks a service as *stale*, and `Backends::fill` later updates
+//! the backends of stale services.
 //!
 //! Invariant: a backend lasts as long as any route uses its key. What has been learned about an
 //! instance carries over to the next backend that connects to it in the same way.
@@ -24,7 +24,7 @@ use arc_swap::ArcSwapOption;
 use hyper::StatusCode;
 use tokio::sync::{mpsc, watch};
 use tribune_api::health::CheckServiceNode;
-use tribune_balancer::proxy::router::{Backend, now};
+use tribune_balancer::proxy::router::{Backend, Family, now};
 use tribune_balancer::proxy::{Instances, Refusal};
 use tribune_balancer::route::BY_HOST;
 use tribune_balancer::{Selection, Target};
@@ -51,25 +51,21 @@ pub(crate) struct Backends {
     /// The factory for backends. It lets backends with the same connection settings share their
     /// connection pools.
     families: Families,
-    /// The backends of the services that routes name. A backend is a set of instances to which
-    /// routes send traffic. The `BackendKey` names a service and selects some of its instances. The
-    /// `bool` is true for TCP routes, which need a separate backend because they connect to
-    /// instances differently from HTTP routes.
+    /// The backends that routes name, by their key and `is_tcp`. TCP routes need a separate
+    /// backend, because they connect to instances differently from HTTP routes.
     slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
     /// The backend for `service = "*"`, where the host of each request selects the service.
     by_host: Arc<Slot>,
-    /// With `service = "*"`, the host name of each request selects a service. This channel delivers
-    /// each newly requested service, so that a catalog query for its instances can be started.
+    /// Delivers each service that a request's host has newly selected, so that a catalog query for
+    /// its instances can be started.
     named_by_host: Option<mpsc::Receiver<Instances>>,
     /// The catalog rows of each service that defines routes in its service tags, by service name.
     declared: SortedMap<String, Rows>,
     /// The catalog queries that backends need, with their latest results.
     followed: SortedMap<Source, Followed>,
-    /// The catalog queries that backends need in order to find their instances, but that have not
-    /// been started yet.
+    /// The catalog queries that have not been started yet.
     new_sources: VecDeque<Source>,
-    /// Wakes the task that starts catalog queries, when a backend needs a new query to find its
-    /// instances.
+    /// Wakes the task that starts catalog queries, when a new query is needed.
     watch_waker: Option<Waker>,
     /// The services whose backends need a new list of instances. Each service maps to its backends
     /// that were just removed, so that the remaining ones can inherit per-instance state such as
@@ -86,6 +82,7 @@ pub(crate) struct Slot {
     backend: ArcSwapOption<Backend>,
 }
 
+/// A catalog query that a backend needs.
 #[derive(Default)]
 struct Followed {
     /// The latest result of the catalog query, or `None` until the first one has arrived.
@@ -134,10 +131,8 @@ impl Backends {
         }
         for ((key, is_tcp), slot) in &self.slots {
             let backend = self.families.backend(key, *is_tcp);
-            // The settings have changed, so each backend (the set of instances behind a route) is
-            // rebuilt. Copy the instances from the old backend to the new one, so that requests
-            // need not wait for the catalog to be read again. Skip this if the old backend has not
-            // received its instances yet, or if the new settings select another datacenter.
+            // Copy the instances to the rebuilt backend, so that requests need not wait for the
+            // catalog to be read again.
             if !is_new_datacenter
                 && let Some(backend) = &backend
                 && let Some(old_selection) = slot.selection()
@@ -178,10 +173,8 @@ impl Backends {
     }
 
     pub fn remove(&mut self, key: &BackendKey) {
-        // Add the service to `self.stale`, so that the next call of `fill` updates its backends.
-        // Also keep the removed backends there until that call. The service's other backends can
-        // then take over what the removed ones know about each instance, such as its counters of
-        // failures.
+        // Keep the removed backends until the next `fill`, so that the service's other backends can
+        // take over what they know about each instance, such as its failures.
         let removed = self.stale.entry(key.service.clone()).or_default();
         for is_tcp in [FOR_HTTP, FOR_TCP] {
             if let Some(slot) = self.slots.remove(&(key.clone(), is_tcp)) {
@@ -273,10 +266,8 @@ impl Backends {
             .collect_set()
     }
 
-    /// Updates the backends of the services that have changed since the last call, which
-    /// `self.stale` lists. Each backend gets its current list of instances. This also starts the
-    /// catalog queries that supply those instances, and stops the queries that no backend uses
-    /// anymore.
+    /// Gives the backends of the stale services their current instances. Also starts the catalog
+    /// queries that those backends need, and stops the unused ones.
     pub fn fill(&mut self, table: &Table) {
         for (service, removed) in std::mem::take(&mut self.stale) {
             self.update_queries(&service);
@@ -365,16 +356,49 @@ impl Backends {
 
     /// Updates the list of instances in each backend of `service`.
     ///
-    /// `removed` holds the service's backends that were just removed. A remaining backend with the
-    /// same connection settings and port takes over what those had recorded about each instance,
-    /// such as its request counters and whether it is ejected for failing. Otherwise a change of
-    /// routes would send traffic to a failing instance again.
+    /// The remaining backends take over what the just `removed` ones knew about each instance.
+    /// Otherwise a change of routes would send traffic to a failing instance again.
     fn fill_service(&self, service: &str, removed: &[Arc<Slot>], table: &Table) {
-        // Backends that use the same connection settings and port share the state of each instance,
-        // such as its counters and whether it is ejected.
+        let mut shared_targets = self.targets_by_sharing_key(service, removed);
+
+        let declared_rows = self.declared.get(service);
+        let tagged_by_backend = match declared_rows {
+            Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
+            None => HashMap::new(),
+        };
+        for slot in self.slots_of(service) {
+            let rows = self.rows_for(slot, declared_rows);
+            let Some((backend, rows)) = slot.backend.load_full().zip(rows) else {
+                continue;
+            };
+            let instances = tagged_by_backend
+                .get(&slot.key)
+                .map_or(&[][..], Vec::as_slice);
+            let tagged = match declared_rows {
+                Some(all_rows) if slot.is_declared() => Some(TaggedInstances {
+                    instances,
+                    among: all_rows,
+                }),
+                _ => None,
+            };
+            let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
+            selection.share(
+                shared_targets
+                    .entry(sharing_key(slot, &backend))
+                    .or_default(),
+            );
+            backend.replace(selection);
+        }
+    }
+
+    /// Collects the state of each instance in the `removed` and the remaining backends of
+    /// `service`. The inner maps are keyed by instance id.
+    fn targets_by_sharing_key(
+        &self,
+        service: &str,
+        removed: &[Arc<Slot>],
+    ) -> HashMap<SharingKey, BTreeMap<String, Target>> {
         let mut shared_targets = HashMap::<_, BTreeMap<String, Target>>::new();
-        let sharing_key =
-            |slot: &Slot, backend: &Backend| (Arc::as_ptr(backend.family()), slot.key.port);
         for slot in removed.iter().chain(self.slots_of(service)) {
             let Some(backend) = slot.backend.load_full() else {
                 continue;
@@ -387,51 +411,15 @@ impl Backends {
                 .or_default()
                 .extend(targets);
         }
+        shared_targets
+    }
 
-        let declared_rows = self.declared.get(service);
-        // A service tag can define a route, and an instance that carries the tag belongs to the
-        // backend of that route. Build a map from each such backend to its instances, with which
-        // the loop below fills the backends.
-        let declaring_by_backend = match declared_rows {
-            Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
-            None => HashMap::new(),
-        };
-        for slot in self.slots_of(service) {
-            // Find the catalog entries that hold the addresses to which this backend connects. A
-            // backend may have a catalog query of its own for that. One whose route is defined by a
-            // service tag normally has no query, and uses `declared_rows`, the instances that were
-            // read along with the tags.
-            let rows = match self.source_of(slot) {
-                Some(source) => self
-                    .followed
-                    .get(&source)
-                    .and_then(|followed| followed.rows.as_ref()),
-                None => declared_rows,
-            };
-            let Some((backend, rows)) = slot.backend.load_full().zip(rows) else {
-                continue;
-            };
-            let instances = declaring_by_backend
-                .get(&slot.key)
-                .map_or(&[][..], Vec::as_slice);
-            let tagged = match declared_rows {
-                Some(all_rows) if slot.is_declared() => Some(TaggedInstances {
-                    instances,
-                    among: all_rows,
-                }),
-                _ => None,
-            };
-            // Rebuild the backend's list of instances (its `Selection`) from the latest catalog
-            // entries in `rows`. An instance that was already in the list keeps its request and
-            // failure counters. An instance can belong to several backends, so `share` then makes
-            // those with the same connection settings and port use the same counters for it.
-            let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
-            selection.share(
-                shared_targets
-                    .entry(sharing_key(slot, &backend))
-                    .or_default(),
-            );
-            backend.replace(selection);
+    /// Returns the catalog rows with the addresses to which a backend connects: the result of its
+    /// own query if it has one, and otherwise `declared_rows`, which were read with the tags.
+    fn rows_for<'a>(&'a self, slot: &Slot, declared_rows: Option<&'a Rows>) -> Option<&'a Rows> {
+        match self.source_of(slot) {
+            Some(source) => self.followed.get(&source)?.rows.as_ref(),
+            None => declared_rows,
         }
     }
 
@@ -448,6 +436,14 @@ impl Backends {
         self.named_by_host = named;
         self.wake_watch_task();
     }
+}
+
+/// The connection settings and the port of a backend. Backends with equal keys share the state of
+/// each instance, such as its counters and whether it is ejected.
+type SharingKey = (*const Family, Option<u16>);
+
+fn sharing_key(slot: &Slot, backend: &Backend) -> SharingKey {
+    (Arc::as_ptr(backend.family()), slot.key.port)
 }
 
 impl Slot {

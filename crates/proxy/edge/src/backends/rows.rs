@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use tribune_api::health::{CheckServiceNode, STATUS_CRITICAL};
+use tribune_api::health::{CheckServiceNode, HealthCheck, STATUS_CRITICAL};
 use tribune_api::service::panic_threshold::PANIC_THRESHOLD;
 use tribune_balancer::Selection;
 use tribune_balancer::proxy::router::now;
@@ -20,8 +20,7 @@ use tribune_routes::table::{Registration, Table};
 #[derive(Default)]
 pub(crate) struct Rows {
     rows: Vec<SharedRow>,
-    /// The nodes that have left the cluster. This has nothing to do with `left_out`, which lists
-    /// instances with unusable tags.
+    /// The names of the nodes that have left the cluster.
     pub left: BTreeSet<String>,
     /// True if the balancer's ACL token may not read the service's instances.
     is_hidden: bool,
@@ -32,8 +31,7 @@ pub(crate) struct Rows {
 #[derive(Clone, Debug, PartialEq)]
 pub struct SharedRow(Arc<TaggedRow>);
 
-/// One service instance from the catalog, with its service tags stored separately. `SharedRow`
-/// wraps this in an `Arc`.
+/// The contents of a `SharedRow`.
 #[derive(Debug, PartialEq)]
 struct TaggedRow {
     row: CheckServiceNode,
@@ -83,20 +81,7 @@ impl SharedRow {
         node.modify_index = Default::default();
         checks.shrink_to_fit();
         for check in checks {
-            check.service_tags = Default::default();
-            check.notes = Default::default();
-            check.definition = Default::default();
-            // The balancer only asks whether `output` is empty, which shows whether the check has
-            // run. So any text becomes the same placeholder.
-            check.output = if check.output.is_empty() {
-                String::new()
-            } else {
-                "…".to_owned()
-            };
-            // The load balancer uses `modify_index` only to tell whether the check has ever changed
-            // since its creation. Cap the index at `create_index + 1`, which preserves that fact.
-            // Further updates of the check then do not make this catalog entry look changed.
-            check.modify_index = check.modify_index.min(check.create_index.saturating_add(1));
+            strip_check(check);
         }
         SharedRow(Arc::new(TaggedRow { row, tags }))
     }
@@ -107,9 +92,8 @@ impl SharedRow {
         &self.0.row
     }
 
-    /// True if this instance's service metadata sets a panic threshold: the share of healthy
-    /// instances below which unhealthy ones get requests too. `SharedRow::new` discards all other
-    /// metadata, so it is enough to check whether any is left.
+    /// True if this instance's service metadata sets a panic threshold. `SharedRow::new` discards
+    /// all other metadata, so it is enough to check whether any is left.
     fn has_panic_threshold(&self) -> bool {
         self.row().service.meta.is_some()
     }
@@ -159,9 +143,7 @@ impl Rows {
             .collect()
     }
 
-    /// Returns, for each instance in `self.rows`, the backends to which it belongs. A backend is a
-    /// set of instances to which a route sends requests, and an instance's service tags decide
-    /// which ones include it.
+    /// Returns, for each instance in `self.rows`, the backends that its service tags declare.
     pub fn declarations<'a>(&self, service: &str, table: &'a Table) -> Vec<&'a [BackendKey]> {
         self.rows
             .iter()
@@ -187,14 +169,12 @@ impl Rows {
         left_out
     }
 
-    /// Groups the instances by backend. A backend is the set of instances to which a route sends
-    /// requests, and an instance joins it through its service tags. `declarations` is the result of
+    /// Groups the instances by the backends that they declare. `declarations` is the result of
     /// [`Rows::declarations`].
     ///
-    /// Tags can also set access rules for a route. While a backend has healthy instances, only
-    /// their tags count. So a critical instance with different tags may ask for stricter rules than
-    /// are enforced. Some services send requests to critical instances when too few are healthy,
-    /// which would bypass those rules. For those services, the instance is left out of the backend.
+    /// While a backend has healthy instances, only their tags set its access rules. A critical
+    /// instance with other tags may want stricter rules. It is therefore excluded if a panic
+    /// threshold could send it requests.
     pub fn by_backend<'a>(
         &'a self,
         service: &str,
@@ -203,27 +183,15 @@ impl Rows {
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.tagged_rows().zip(declarations);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
-        // Collect the backends that have a healthy instance. In those backends, only the tags of
-        // healthy instances determine the access rules, which the code below must take into
-        // account.
-        //
-        // `keys` lists the backends that an instance's tags assign it to. If `is_down` is false,
-        // either this instance or another one with equivalent tags is healthy, so those backends
-        // qualify.
+        // Tags are down if no healthy instance has them or equivalent ones.
         for (tagged, keys) in rows.clone() {
             if !table.is_down(service, &tagged.tags) {
                 healthy_backends.extend(keys.iter());
             }
         }
         let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
-        // A route's access rules come from the service tags of its healthy instances. A critical
-        // instance with different tags may want stricter rules, so it must get no requests.
-        // Normally it gets none anyway. But a service can set a panic threshold: a share of healthy
-        // instances below which critical ones are used too. The loop below excludes the instance in
-        // that case.
-        //
-        // A mesh service may set the threshold on its sidecar proxies, which we cannot see here. So
-        // assume that every mesh service has one.
+        // A mesh service may set a panic threshold on its sidecar proxies, which are not in these
+        // rows. So assume that every mesh service has one.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
@@ -276,19 +244,16 @@ impl Rows {
         selection
     }
 
-    /// Returns the catalog entries to which the backend `key` sends its requests.
+    /// Returns the rows to which the backend `key` sends its requests: the `tagged` instances if
+    /// that is `Some`, and otherwise all rows.
     ///
-    /// If service tags define the backend's route, `tagged` lists the instances that carry those
-    /// tags, and the result is those instances. For a backend that calls them through the mesh,
-    /// each instance is replaced by its sidecar proxy, unless the instance supports the mesh
-    /// natively. If `tagged` is `None`, the result is all entries in `self`.
+    /// For a backend in the mesh, `self` holds the sidecar proxies and the mesh-native instances.
+    /// The result is then those that serve a `tagged` instance.
     fn members_of<'a>(
         &'a self,
         key: &BackendKey,
         tagged: Option<TaggedInstances<'a>>,
     ) -> Vec<&'a CheckServiceNode> {
-        // If the backend calls its service through the mesh, the catalog entries in `self.rows` are
-        // the service's sidecar proxies rather than its instances.
         let own_rows = self.rows.iter().map(SharedRow::row);
         let Some(TaggedInstances { instances, .. }) = tagged else {
             return own_rows.collect();
@@ -305,6 +270,24 @@ impl Rows {
     }
 }
 
+/// Clears the fields of a health check that the load balancer does not read.
+fn strip_check(check: &mut HealthCheck) {
+    check.service_tags = Default::default();
+    check.notes = Default::default();
+    check.definition = Default::default();
+    // The balancer only asks whether a check's `output` is empty, which shows whether it
+    // has run. So any text becomes the same placeholder.
+    check.output = if check.output.is_empty() {
+        String::new()
+    } else {
+        "…".to_owned()
+    };
+    // The balancer only asks whether a check has changed since its creation. Capping
+    // `modify_index` preserves that fact, and keeps further updates from making the row
+    // look changed.
+    check.modify_index = check.modify_index.min(check.create_index.saturating_add(1));
+}
+
 /// Returns true if the catalog row `member` is one of `instances`, or is the sidecar proxy of one.
 /// `instances` are sorted pairs of node and service id. A proxy without a destination id matches
 /// any instance on its node.
@@ -316,9 +299,8 @@ fn serves(member: &CheckServiceNode, instances: &[(&str, &str)]) -> bool {
         &member.service.proxy.destination_service_id
     };
     let wanted = (&*member.node.node, &**id);
-    // Binary search for the instance. `id` is empty for a sidecar proxy that names no destination
-    // instance, and such a proxy matches any instance on its node. An empty id sorts first, so the
-    // search then finds the node's first instance.
+    // An empty id sorts first, so for a proxy without a destination id the binary search finds the
+    // node's first instance.
     let position = instances.partition_point(|instance| *instance < wanted);
     let Some((node, instance_id)) = instances.get(position) else {
         return false;

@@ -28,6 +28,55 @@ use tribune_routes::model::{self, AuthServer, resolved_path};
 use super::headers::{X_REAL_IP, are_alike, remove_if, set};
 use crate::backends::{Backends, Slot};
 
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
+const X_FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+
+/// Headers that apply to a single HTTP message. They are neither sent to the authentication server
+/// nor copied from its response.
+const PER_MESSAGE_HEADERS: [&str; 8] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// The headers with which the load balancer describes where a request came from. They are sent to
+/// the authentication server even if the setting `request_headers` does not list them.
+const BALANCER_HEADERS: [&str; 6] = [
+    "forwarded",
+    "via",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+];
+
+/// The trace headers, which are always sent so that the authentication server's span joins the
+/// request's trace.
+const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
+
+/// Authentication servers take these headers as the description of the request to authorize, so a
+/// client must not be able to supply them.
+const REQUEST_DESCRIPTION_HEADERS: [&str; 5] = [
+    "x-forwarded-method",
+    "x-forwarded-uri",
+    "x-original-method",
+    "x-original-uri",
+    "x-original-url",
+];
+
+/// How long to wait for the authentication server, including all retries.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The longest response body that is passed on from the authentication server, which is enough for
+/// a login page. A longer body is left out.
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
+const WARNING_INTERVAL_S: u64 = 10;
+
 /// The step of a route that asks an authentication server about each request.
 pub(crate) struct ForwardAuth {
     settings: model::ForwardAuth,
@@ -71,8 +120,8 @@ impl ForwardAuth {
                 backends.slot(backend, is_tcp)
             }
             AuthServer::Url(_) => {
-                // `host` includes the port if the URL has one. Otherwise `port` returns the
-                // scheme's default, which is added.
+                // `url.host` already includes an explicit port. Otherwise add the scheme's default
+                // port.
                 let address = match url.port() {
                     Some(port) if !url.has_port() => format!("{}:{port}", url.host),
                     _ => url.host.to_owned(),
@@ -173,12 +222,11 @@ impl ForwardAuth {
         is_wanted && !describes_request && !PER_MESSAGE_HEADERS.contains(&name)
     }
 
-    /// Returns true if the header `name` is one that is copied from the authentication server's
-    /// response into the request. Names that differ only in case or punctuation, such as `X-User`
-    /// and `x_user`, count as the same.
+    /// Returns true if the header `name` is copied from the authentication server's response into
+    /// the request. The instance trusts these headers, so the client's values for them are removed.
     ///
-    /// The application trusts these headers, so any value that the client has sent for them is
-    /// removed.
+    /// Names that differ only in case or punctuation, such as `X-User` and `x_user`, count as the
+    /// same. An instance may confuse them, so a client could otherwise forge the header.
     pub fn is_copied(&self, name: &str) -> bool {
         let model::ForwardAuth {
             response_headers,
@@ -188,9 +236,6 @@ impl ForwardAuth {
         if PER_MESSAGE_HEADERS.contains(&name) {
             return false;
         }
-        // Check whether the setting `response_headers` lists this header. Applications may confuse
-        // names that differ only in punctuation, such as `X-User` and `X_User`. So `are_alike`
-        // treats those names as equal, whichever of the two the setting uses.
         if response_headers
             .iter()
             .any(|listed| are_alike(name, listed))
@@ -198,19 +243,14 @@ impl ForwardAuth {
             return true;
         }
         let matches_pattern = response_headers_pattern.as_ref().is_some_and(|pattern| {
-            // An application may treat the header `x_user` as if it were `X-User` or `x-user`. So
-            // match the configured pattern against those two spellings of the name as well.
-            // Otherwise a client could forge the header by spelling it with `_`.
             let conventional = capitalized(name);
             pattern.is_match(name)
                 || pattern.is_match(&conventional)
                 || pattern.is_match(conventional.to_lowercase())
         });
-        // A header that matches `response_headers_pattern` is removed from the client's request, so
-        // that only the authentication server can supply it. A broad pattern could thus remove
-        // headers that the load balancer sets itself, such as `X-Forwarded-For`. So the pattern
-        // never applies to those. An operator who wants the authentication server to set one must
-        // list it in `response_headers`.
+        // A broad pattern must not remove the headers that the load balancer sets itself, such as
+        // `X-Forwarded-For`. The authentication server can set those only if `response_headers`
+        // lists them.
         matches_pattern && !BALANCER_HEADERS.contains(&name)
     }
 
@@ -301,52 +341,3 @@ fn capitalized(name: &str) -> String {
         });
     words.collect::<Vec<_>>().join("-")
 }
-
-const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
-const X_FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
-
-/// Headers that apply to a single HTTP message. They are neither sent to the authentication server
-/// nor copied from its response.
-const PER_MESSAGE_HEADERS: [&str; 8] = [
-    "connection",
-    "content-length",
-    "expect",
-    "host",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
-
-/// The headers with which the load balancer describes where a request came from. They are sent to
-/// the authentication server even if the setting `request_headers` does not list them.
-const BALANCER_HEADERS: [&str; 6] = [
-    "forwarded",
-    "via",
-    "x-forwarded-for",
-    "x-forwarded-host",
-    "x-forwarded-proto",
-    "x-real-ip",
-];
-
-/// The trace headers, which are always sent so that the authentication server's span joins the
-/// request's trace.
-const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
-
-/// Authentication servers take these headers as the description of the request to authorize, so a
-/// client must not be able to supply them.
-const REQUEST_DESCRIPTION_HEADERS: [&str; 5] = [
-    "x-forwarded-method",
-    "x-forwarded-uri",
-    "x-original-method",
-    "x-original-uri",
-    "x-original-url",
-];
-
-/// How long to wait for the authentication server, including all retries.
-const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
-/// The longest response body that is passed on from the authentication server, which is enough for
-/// a login page. A longer body is left out.
-const RESPONSE_BYTES_MAX: usize = 256 << 10;
-const WARNING_INTERVAL_S: u64 = 10;

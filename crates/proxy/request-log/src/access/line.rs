@@ -15,17 +15,18 @@ use crate::ids::write_hex;
 use crate::query_redaction::redact;
 use crate::record::{Summary, bytes_of, truncate};
 
+/// The status that is logged if the client disconnects before the response. Log tools know it from
+/// nginx.
+const STATUS_CLIENT_LEFT: u64 = 499;
+
 /// The buffers that are reused from one line to the next.
 #[derive(Default)]
 pub(super) struct Line {
     bytes: Vec<u8>,
     /// The second and the format for which `time` was rendered, so that it can be reused.
     time_key: Option<(u64, Format)>,
-    /// The formatted time, together with the fixed text that surrounds it in a log line.
-    ///
-    /// In the text format, this ends with the opening quote of the request line. In JSON, it starts
-    /// with the object's opening brace, and leaves the time string open so that milliseconds can be
-    /// appended. The code that writes the rest of the line must close what is left open.
+    /// The formatted time, with the fixed text around it. It leaves a quote open, which the code
+    /// that writes the rest of the line must close.
     time: String,
 }
 
@@ -78,17 +79,17 @@ impl Output<'_> {
         self.raw(time);
         match summary.request {
             Some(request) => {
-                self.text(request.method.as_str().as_bytes());
-                self.symbol(b' ');
+                self.client_text(request.method.as_str().as_bytes());
+                self.byte(b' ');
                 self.url(request.target().as_bytes());
-                self.symbol(b' ');
+                self.byte(b' ');
                 self.raw(request.protocol());
             }
-            None => self.symbol(b'-'),
+            None => self.byte(b'-'),
         }
         self.raw("\" ");
         self.number(status_of(summary));
-        self.symbol(b' ');
+        self.byte(b' ');
         self.number(summary.sent_bytes);
         let referer = summary.request.and_then(|request| request.referer.as_ref());
         let user_agent = summary
@@ -97,8 +98,8 @@ impl Output<'_> {
         self.raw(" \"");
         self.url(referer.map_or(b"-", |value| value.as_bytes()));
         self.raw("\" \"");
-        self.text(user_agent.map_or(b"-", |value| value.as_bytes()));
-        self.symbol(b'"');
+        self.client_text(user_agent.map_or(b"-", |value| value.as_bytes()));
+        self.byte(b'"');
     }
 
     /// Writes the facts of the combined log format as JSON fields. See [`Output::combined`].
@@ -107,7 +108,7 @@ impl Output<'_> {
         self.fraction(summary.end.subsec_millis().into());
         self.raw("Z\",\"client\":\"");
         self.address(summary.client.address);
-        self.symbol(b'"');
+        self.byte(b'"');
         if let Some(request) = summary.request {
             self.field("method", request.method.as_str().as_bytes());
             self.url_field("path", request.target().as_bytes());
@@ -160,8 +161,8 @@ impl Output<'_> {
 
     /// Appends one byte, which costs much less than [`Output::raw`] with a single character.
     #[inline]
-    fn symbol(&mut self, symbol: u8) {
-        self.bytes.push(symbol);
+    fn byte(&mut self, byte: u8) {
+        self.bytes.push(byte);
     }
 
     /// Starts a named field: `,"name":` in JSON, and a space and `name=` in text.
@@ -172,9 +173,9 @@ impl Output<'_> {
             self.raw(name);
             self.raw("\":");
         } else {
-            self.symbol(b' ');
+            self.byte(b' ');
             self.raw(name);
-            self.symbol(b'=');
+            self.byte(b'=');
         }
     }
 
@@ -183,32 +184,31 @@ impl Output<'_> {
     fn field(&mut self, name: &str, value: &[u8]) {
         if !value.is_empty() {
             self.name(name);
-            self.symbol(b'"');
-            self.text(value);
-            self.symbol(b'"');
+            self.byte(b'"');
+            self.client_text(value);
+            self.byte(b'"');
         }
     }
 
     fn url_field(&mut self, name: &str, url: &[u8]) {
         if !url.is_empty() {
             self.name(name);
-            self.symbol(b'"');
+            self.byte(b'"');
             self.url(url);
-            self.symbol(b'"');
+            self.byte(b'"');
         }
     }
 
     /// Appends a URL to the log line, truncated and escaped. Hides the values of query parameters
     /// that look like secrets.
     fn url(&mut self, url: &[u8]) {
-        // `redact` passes the URL to the closure in several pieces, with secret values replaced.
-        // `self.text` would apply the length limit to each piece separately. So truncate the URL
-        // first, which applies the limit to the URL as a whole.
-        redact(truncate(url), &mut |piece| self.text(piece));
+        // Truncate the URL as a whole, because `redact` passes it on in pieces, and `client_text`
+        // would limit each piece separately.
+        redact(truncate(url), &mut |piece| self.client_text(piece));
     }
 
     /// Appends a value from a client, truncated and escaped.
-    fn text(&mut self, text: &[u8]) {
+    fn client_text(&mut self, text: &[u8]) {
         let text = truncate(text);
         // Unlike `all`, this fold has no early exit, so the compiler can check many bytes at once.
         let is_all_plain = text
@@ -251,7 +251,7 @@ impl Output<'_> {
             IpAddr::V4(address) => {
                 for octet in address.octets() {
                     self.number(octet.into());
-                    self.symbol(b'.');
+                    self.byte(b'.');
                 }
                 // Remove the dot after the last octet.
                 self.bytes.pop();
@@ -297,7 +297,3 @@ fn last_digit(number: u64) -> u8 {
 fn is_plain(byte: u8) -> bool {
     (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\')
 }
-
-/// The status that is logged if the client disconnects before the response. Log tools know it from
-/// nginx.
-const STATUS_CLIENT_LEFT: u64 = 499;

@@ -10,6 +10,10 @@ use percent_encoding::percent_decode_str;
 use super::{Collector, Sampling, TraceSettings};
 use crate::SetupError;
 
+const EXPECTED_PAIRS: &str = "a list such as name=value,other=value";
+const EXPECTED_SAMPLERS: &str =
+    "always_on, always_off or traceidratio, with or without parentbased_";
+
 struct Environment<'a> {
     /// Returns the value of the environment variable with the given name.
     lookup: &'a dyn Fn(&str) -> Option<String>,
@@ -79,19 +83,20 @@ impl Environment<'_> {
     }
 
     /// Reads a setting of the OTLP exporter, preferring the variable that is specific to traces.
-    fn of_exporter(&self, name: &str) -> Option<Variable> {
+    fn exporter_variable(&self, name: &str) -> Option<Variable> {
         self.variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
             .or_else(|| self.variable(&format!("OTEL_EXPORTER_OTLP_{name}")))
     }
 
     /// Reads a setting of the OTLP exporter that names a file.
     fn exporter_file(&self, name: &str) -> Option<PathBuf> {
-        self.of_exporter(name).map(|file| PathBuf::from(file.value))
+        self.exporter_variable(name)
+            .map(|file| PathBuf::from(file.value))
     }
 
     /// Adds the configured HTTP headers to `collector`.
     fn set_headers(&self, collector: &mut Collector) -> Result<(), SetupError> {
-        let Some(headers) = self.of_exporter("HEADERS") else {
+        let Some(headers) = self.exporter_variable("HEADERS") else {
             return Ok(());
         };
         for (name, value) in headers.pairs()? {
@@ -118,10 +123,10 @@ impl Environment<'_> {
         if self.turns_tracing_off() {
             return Ok(None);
         }
-        let Some(endpoint) = self.of_exporter("ENDPOINT") else {
+        let Some(endpoint) = self.exporter_variable("ENDPOINT") else {
             return Ok(None);
         };
-        if let Some(protocol) = self.of_exporter("PROTOCOL")
+        if let Some(protocol) = self.exporter_variable("PROTOCOL")
             && !protocol.has("http/protobuf")
         {
             return Err(protocol.invalid("http/protobuf"));
@@ -200,7 +205,3 @@ fn percent_decode(text: &str) -> String {
         .decode_utf8_lossy()
         .into_owned()
 }
-
-const EXPECTED_PAIRS: &str = "a list such as name=value,other=value";
-const EXPECTED_SAMPLERS: &str =
-    "always_on, always_off or traceidratio, with or without parentbased_";

@@ -24,15 +24,24 @@ use crate::queue::{Batch, Losses, Queue};
 use crate::worker::{NextRound, WakePriority, Worker};
 use crate::{SetupError, lock};
 
+/// How long spans accumulate in the queue before they are sent.
+const GATHER_TIME: Duration = Duration::from_secs(1);
+/// The limits on the duration of a request to the collector, and on the size of its response.
+const LIMITS: Limits = Limits {
+    time: Duration::from_secs(10),
+    bytes: 64 << 10,
+};
+/// The maximum number of attempts to send one batch. After this many failures in a row, each
+/// further batch gets only one attempt until the collector is back.
+const ATTEMPTS_MAX: u32 = 5;
+const BACKOFF_TIME_MAX: Duration = Duration::from_secs(30);
+
 pub(super) struct Exporter {
     settings: TraceSettings,
     /// The `service.name` of the spans, unless the settings contain one.
     default_name: Arc<Mutex<String>>,
     /// The spans that are being sent to the collector. After a temporary failure, they stay here
-    /// until the next attempt.
-    ///
-    /// The batch is empty if its `count` is 0, even though its other fields may still hold old
-    /// data.
+    /// until the next attempt. The batch is empty if its `count` is 0.
     batch: Batch,
     /// The number of failed attempts since the collector last accepted or rejected a batch.
     failures: u32,
@@ -87,9 +96,8 @@ impl Exporter {
         match backoff {
             Some(time) => NextRound::AfterBackoff(time),
             None if self.losses.is_empty() => NextRound::OnDemand,
-            // Some spans were lost, but the warning about them is being held back, because another
-            // one was logged recently. Run again soon even if no new spans arrive, so that the
-            // warning is eventually logged.
+            // A warning about lost spans is being held back, because another one was logged
+            // recently. Run again soon, so that it is logged even if no new spans arrive.
             None => NextRound::Soon,
         }
     }
@@ -139,9 +147,14 @@ impl Exporter {
             }
             _ => self.losses.add(self.batch.count, &reason),
         }
-        self.batch.count = 0;
+        self.clear_batch();
         self.failures = 0;
         Ok(())
+    }
+
+    /// Marks the batch as empty. Its other fields may still hold old data.
+    fn clear_batch(&mut self) {
+        self.batch.count = 0;
     }
 
     /// Sends the current batch. The TLS files are read for each request, so that they can be
@@ -185,7 +198,7 @@ impl Exporter {
         let is_flushing_or_ending = priority >= WakePriority::Flush;
         if self.failures >= ATTEMPTS_MAX || is_flushing_or_ending {
             self.losses.add(self.batch.count, &outage.reason);
-            self.batch.count = 0;
+            self.clear_batch();
         }
         let pause_max = GATHER_TIME
             .saturating_mul(2_u32.saturating_pow(self.failures))
@@ -197,15 +210,3 @@ impl Exporter {
         pause.max(outage.retry_after)
     }
 }
-
-/// How long spans accumulate in the queue before they are sent.
-const GATHER_TIME: Duration = Duration::from_secs(1);
-/// The limits on the duration of a request to the collector, and on the size of its response.
-const LIMITS: Limits = Limits {
-    time: Duration::from_secs(10),
-    bytes: 64 << 10,
-};
-/// The maximum number of attempts to send one batch. After this many failures in a row, each
-/// further batch gets only one attempt until the collector is back.
-const ATTEMPTS_MAX: u32 = 5;
-const BACKOFF_TIME_MAX: Duration = Duration::from_secs(30);

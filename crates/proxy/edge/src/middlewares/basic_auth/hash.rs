@@ -1,5 +1,8 @@
 //! The password hashes that `htpasswd` writes: bcrypt, MD5 (`apr1`) and SHA-1.
 //!
+//! bcrypt and MD5 are slow on purpose, so each hash remembers the last password that it accepted.
+//! Callers try `verify_quickly` first, and fall back on `verify`.
+//!
 //! Source: Apache HTTP Server 2.4 documentation, "Password Formats".
 
 use std::sync::Mutex;
@@ -11,6 +14,20 @@ use base64::engine::general_purpose::{NO_PAD, STANDARD};
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 
 use crate::lock;
+
+/// The 64 digits in which MD5-crypt writes its checksum.
+const MD5_DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+const MD5_SALT_BYTES_MAX: usize = 8;
+const MD5_CHECKSUM_DIGITS: usize = 22;
+const SHA1_BYTES: usize = 20;
+const BCRYPT_SALT_DIGITS: usize = 22;
+/// The lowest cost that bcrypt defines.
+const BCRYPT_COST_MIN: u32 = 4;
+/// The bcrypt algorithm ignores everything after this many bytes of a password.
+const BCRYPT_KEY_BYTES_MAX: usize = 72;
+/// The highest bcrypt cost that is accepted. At this cost, hashing a password takes about a second,
+/// during which other logins may have to wait. Each higher cost would double that time.
+const BCRYPT_COST_MAX: u32 = 14;
 
 pub(super) struct PasswordHash {
     /// The hash as it is written in the password file.
@@ -48,7 +65,7 @@ impl PasswordHash {
         let scheme = match *fields {
             ["", "2a" | "2b" | "2y", cost, digits] => {
                 let cost = parse_bcrypt_cost(cost)?;
-                bcrypt_of(cost, digits).ok_or(HashError::Unknown)?
+                parse_bcrypt(cost, digits).ok_or(HashError::Unknown)?
             }
             ["", "1", salt, checksum] if fits_md5(salt, checksum) => Scheme::Md5 { prefix: "$1$" },
             ["", "apr1", salt, checksum] if fits_md5(salt, checksum) => {
@@ -82,8 +99,8 @@ impl PasswordHash {
         if let Scheme::Sha1 = self.scheme {
             return Some(self.verify(password));
         }
-        let quick = self.quick_hash(password);
-        if constant_time_eq(&lock(&self.last_accepted), &quick) {
+        let cache_digest = self.cache_digest(password);
+        if constant_time_eq(&lock(&self.last_accepted), &cache_digest) {
             Some(true)
         } else {
             None
@@ -112,6 +129,7 @@ impl PasswordHash {
                 constant_time_eq(&computed, &checksum)
             }
             Scheme::Md5 { prefix } => {
+                // The text has the form `$scheme$salt$checksum`.
                 let salt = self.text.split('$').nth(2).unwrap_or_default();
                 matches_stored(md5_crypt(password, prefix, salt))
             }
@@ -121,14 +139,14 @@ impl PasswordHash {
             }
         };
         if is_valid {
-            *lock(&self.last_accepted) = self.quick_hash(password);
+            *lock(&self.last_accepted) = self.cache_digest(password);
         }
         is_valid
     }
 
-    /// Returns a fast SHA-256 hash of `password`. This hash of the last accepted password is
-    /// cached, so that further requests with the same password skip the slow bcrypt or MD5 check.
-    fn quick_hash(&self, password: &[u8]) -> Vec<u8> {
+    /// Returns the fast SHA-256 digest under which an accepted `password` is cached in
+    /// `last_accepted`.
+    fn cache_digest(&self, password: &[u8]) -> Vec<u8> {
         let mut context = Context::new(&SHA256);
         context.update(self.text.as_bytes());
         context.update(password);
@@ -164,7 +182,7 @@ fn parse_bcrypt_cost(text: &str) -> Result<u32, HashError> {
 
 /// Decodes the last field of a bcrypt hash. `digits` contains the salt and then the checksum, in
 /// bcrypt's variant of Base64.
-fn bcrypt_of(cost: u32, digits: &str) -> Option<Scheme> {
+fn parse_bcrypt(cost: u32, digits: &str) -> Option<Scheme> {
     let base64 = GeneralPurpose::new(&BCRYPT, NO_PAD.with_decode_allow_trailing_bits(true));
     let (salt, checksum) = digits.split_at_checked(BCRYPT_SALT_DIGITS)?;
     let salt = base64.decode(salt).ok()?.try_into().ok()?;
@@ -249,20 +267,6 @@ fn append_md5_checksum(text: &mut String, checksum: &[u8; 16]) {
         }
     }
 }
-
-/// The 64 digits in which MD5-crypt writes its checksum.
-const MD5_DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-const MD5_SALT_BYTES_MAX: usize = 8;
-const MD5_CHECKSUM_DIGITS: usize = 22;
-const SHA1_BYTES: usize = 20;
-const BCRYPT_SALT_DIGITS: usize = 22;
-/// The lowest cost that bcrypt defines.
-const BCRYPT_COST_MIN: u32 = 4;
-/// The bcrypt algorithm ignores everything after this many bytes of a password.
-const BCRYPT_KEY_BYTES_MAX: usize = 72;
-/// The highest bcrypt cost that is accepted. At this cost, hashing a password takes about a second,
-/// during which other logins may have to wait. Each higher cost would double that time.
-const BCRYPT_COST_MAX: u32 = 14;
 
 #[cfg(test)]
 mod tests {

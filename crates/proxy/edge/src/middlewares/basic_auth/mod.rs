@@ -31,6 +31,16 @@ use self::users::{Users, UsersFile};
 use super::headers::{remove_spellings, set};
 use crate::lock;
 
+/// How many requests per route may wait for a password hash. Further ones get status 503.
+const WAITING_LOGINS_MAX: usize = 256;
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
+/// The number of CPU cores divided by this is how many password hashes may run at once. That leaves
+/// most of the machine to other requests.
+const CORES_PER_HASHER: usize = 4;
+/// The maximum length of the Base64-encoded credentials. A limit is needed because the time for an
+/// MD5 hash grows with the length of the password.
+const CREDENTIALS_BYTES_MAX: usize = 2048;
+
 pub(crate) struct BasicAuth {
     /// The users that the route itself lists. `file` may have more.
     users: Users,
@@ -53,10 +63,9 @@ pub(crate) struct BasicAuth {
 /// Limits how many slow password hashes run at once, across all routes of the load balancer.
 pub(crate) struct Hashers {
     threads: Arc<Semaphore>,
-    /// One semaphore for each service, which lets all routes of that service together compute only
-    /// one password hash at a time. A service with many routes could otherwise occupy all hashing
-    /// threads. The references are weak, so a semaphore is freed when no request holds or awaits
-    /// it.
+    /// Lets all routes of one service together compute only one password hash at a time, so that a
+    /// service with many routes cannot occupy all hashing threads. An entry expires when no request
+    /// holds or awaits it.
     service_turns: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
@@ -114,10 +123,6 @@ impl BasicAuth {
             }
         };
         let too_many_logins = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins");
-        // Computing a password hash such as bcrypt is slow, so try to avoid it. `verify_quickly`
-        // gives an answer if the stored hash is a fast one (SHA-1), or if this is the same password
-        // that was last accepted. Otherwise it returns `None`, and the full hash is computed on
-        // another thread.
         let is_valid = match hash.verify_quickly(&password) {
             Some(is_valid) => is_valid,
             None => timeout(LOGIN_TIME_MAX, self.verify_slowly(hash, password, hashers))
@@ -184,11 +189,7 @@ fn challenge_header(realm: &str) -> HeaderValue {
 }
 
 impl Hashers {
-    /// Returns the semaphore for `service`, and creates it if necessary.
-    ///
-    /// A service can define any number of routes in its tags. Requests on all those routes acquire
-    /// this semaphore before their password is hashed. It has a single permit, so one service
-    /// cannot occupy all hashing threads.
+    /// Returns the semaphore that all routes of `service` share, and creates it if necessary.
     fn turn_of(&self, service: &str) -> Arc<Semaphore> {
         let mut turns = lock(&self.service_turns);
         if let Some(turn) = turns.get(service).and_then(Weak::upgrade) {
@@ -249,16 +250,6 @@ pub(crate) fn check(auth: &model::BasicAuth) -> Result<(), UsersError> {
         None => Ok(()),
     }
 }
-
-/// How many requests per route may wait for a password hash. Further ones get status 503.
-const WAITING_LOGINS_MAX: usize = 256;
-const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
-/// The number of CPU cores divided by this is how many password hashes may run at once. That leaves
-/// most of the machine to other requests.
-const CORES_PER_HASHER: usize = 4;
-/// The maximum length of the Base64-encoded credentials. A limit is needed because the time for an
-/// MD5 hash grows with the length of the password.
-const CREDENTIALS_BYTES_MAX: usize = 2048;
 
 #[cfg(test)]
 mod tests {
