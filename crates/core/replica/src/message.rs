@@ -1,6 +1,10 @@
 //! The messages that servers send to each other, and their binary encoding.
 //!
 //! A message may be lost, delayed or repeated. Its encoding begins with the format's version.
+//!
+//! A server has two ids. Its Raft id is permanent, while its `process` id is chosen at random at
+//! each start. The `process` id and a sequence `number` match an answer to its request or query.
+//! Fields named `at` hold a log index.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,9 +50,8 @@ pub enum MessageBody {
     Hello(Box<Hello>),
     /// Tells the receiver that the sender refuses to have it in the cluster.
     Refuse {
-        /// The random id that the receiver chose at startup, copied from the message in which it
-        /// asked to take part in the cluster. If the receiver has restarted since, its id has
-        /// changed. It then ignores this refusal, whose reason may not apply any more.
+        /// The process id with which the receiver asked to take part in the cluster. A receiver
+        /// that has restarted since ignores this refusal, whose reason may not apply any more.
         process: u64,
         why: Refusal,
     },

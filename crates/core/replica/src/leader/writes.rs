@@ -47,6 +47,18 @@ pub(crate) struct PendingWrite {
     pub deadline: Option<Duration>,
 }
 
+/// A write that has been appended to the log and is not applied yet.
+#[derive(Debug)]
+pub(crate) struct LoggedWrite {
+    pub term: u64,
+    pub requester: Option<Requester>,
+    pub origin: Option<Origin>,
+    pub bytes: usize,
+    /// The encoded log entry and the identity of its author, kept for resending the write to the
+    /// next leader. `None` if the write cannot safely be resent.
+    pub data: Option<(Bytes, Caller)>,
+}
+
 /// The client or server that waits for the answer to a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
@@ -144,10 +156,8 @@ impl Writes {
     pub fn propose(&mut self, context: &mut WriteContext<'_>, write: PendingWrite) {
         let requester = write.requester;
         let origin = write.origin;
-        if let Some(Requester::Server(_)) = requester
-            && let Some(origin) = origin
-        {
-            let is_new = self.forwarded.insert((origin.process, origin.sequence));
+        if let Some(key) = forwarded_key(requester, origin) {
+            let is_new = self.forwarded.insert(key);
             if !is_new {
                 // This write is a duplicate of one that is still pending and will be answered.
                 return;
@@ -172,10 +182,8 @@ impl Writes {
     ) -> Result<(), ClusterError> {
         let space_check = self.disk_space.admits(&write.command);
         let has_space = space_check.is_ok();
-        // A write for which this leader's disk has no space is normally refused. But a leader that
-        // is short of space tries to hand the leadership to another server, whose disk may have
-        // room. While that handover is expected, queue the write so that the next leader can carry
-        // it out.
+        // While another server is expected to take over, queue a write that does not fit on this
+        // disk instead of refusing it. The next leader may have room for it.
         let expects_takeover = context.now < self.takeover_until;
         if !expects_takeover {
             space_check?;
@@ -228,7 +236,7 @@ impl Writes {
             let (requester, origin) = (None, None);
             let appended = self.append(context, entry, requester, origin, Caller::Server);
             if appended.is_ok() {
-                note_for_admission(context, &command);
+                note_pending_changes(context, &command);
             }
         }
     }
@@ -285,7 +293,7 @@ impl Writes {
                     return Err(ClusterError::Overloaded);
                 }
                 self.append(context, entry, requester, origin, caller)?;
-                note_for_admission(context, &command);
+                note_pending_changes(context, &command);
             }
         }
         Ok(())
@@ -301,11 +309,9 @@ impl Writes {
         caller: Caller,
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
-            // The wall clock has jumped ahead, which could get stored data, such as ACL tokens,
-            // removed early. The cluster measures the age of stored data by adding up the time
-            // between the timestamps of consecutive log entries. An empty entry has no timestamp,
-            // so the time between its two neighbours is not added. Append an empty entry here, so
-            // that the jump is not counted.
+            // Append an empty entry, so that a jump of the wall clock does not get stored data,
+            // such as ACL tokens, removed early. The age of data is the sum of the times between
+            // consecutive entries, and an empty entry has no timestamp, so the jump is left out.
             let empty_entry = Vec::new();
             context
                 .consensus
@@ -343,16 +349,13 @@ impl Writes {
     /// carries the write's unique id (its `Origin`), so the follower recognises the write when it
     /// applies the entry itself.
     pub fn applied(&mut self, entry: &LogEntry, outcome: Outcome) {
-        match self.proposals.take(entry.index, entry.term) {
-            Some(LoggedWrite {
-                requester: Some(Requester::Server(_)),
-                origin: Some(origin),
-                ..
-            }) => {
-                self.forwarded.remove(&(origin.process, origin.sequence));
-            }
-            Some(write) => self.answer(write.requester, write.origin, Ok(outcome)),
-            None => {}
+        let Some(write) = self.proposals.take(entry.index, entry.term) else {
+            return;
+        };
+        if let Some(key) = forwarded_key(write.requester, write.origin) {
+            self.forwarded.remove(&key);
+        } else {
+            self.answer(write.requester, write.origin, Ok(outcome));
         }
     }
 
@@ -363,10 +366,10 @@ impl Writes {
         origin: Option<Origin>,
         result: Result<Outcome, ClusterError>,
     ) {
-        let Some(requester) = requester else { return };
-        if let (Requester::Server(_), Some(origin)) = (requester, &origin) {
-            self.forwarded.remove(&(origin.process, origin.sequence));
+        if let Some(key) = forwarded_key(requester, origin) {
+            self.forwarded.remove(&key);
         }
+        let Some(requester) = requester else { return };
         self.answers.push_back(WriteAnswer {
             requester,
             origin,
@@ -374,11 +377,8 @@ impl Writes {
         });
     }
 
-    /// Records the free disk space, and refuses the queued writes for which there is no room.
-    ///
-    /// A leader that is short of space tries to hand the leadership to another server, whose disk
-    /// may have room. So until `takeover_until`, the writes stay queued for the next leader
-    /// instead.
+    /// Records the free disk space. From the time `takeover_until` on, this also refuses the queued
+    /// writes for which there is no room. Before that time, they wait for the next leader.
     pub fn set_disk_space(
         &mut self,
         disk_space: DiskSpace,
@@ -437,6 +437,15 @@ impl Writes {
     }
 }
 
+/// Returns the process id and sequence number that identify a write in `Writes::forwarded`, or
+/// `None` if the write was not forwarded by another server.
+fn forwarded_key(requester: Option<Requester>, origin: Option<Origin>) -> Option<(u64, u64)> {
+    match (requester, origin) {
+        (Some(Requester::Server(_)), Some(origin)) => Some((origin.process, origin.sequence)),
+        _ => None,
+    }
+}
+
 /// Decides what becomes of a write that was in the log when leadership was lost. Returns `None` if
 /// no client of this server waits for the write.
 fn lost_logged_write(write: LoggedWrite) -> Option<LostWrite> {
@@ -463,18 +472,6 @@ fn lost_queued_write(write: PendingWrite) -> Option<LostWrite> {
         Some(origin) => LostWrite::Repeatable(request, origin, write.command, write.options),
         None => LostWrite::Failed(request, ClusterError::NoLeader),
     })
-}
-
-/// A write that has been appended to the log and is not applied yet.
-#[derive(Debug)]
-pub(crate) struct LoggedWrite {
-    pub term: u64,
-    pub requester: Option<Requester>,
-    pub origin: Option<Origin>,
-    pub bytes: usize,
-    /// The encoded log entry and the identity of its author, kept for resending the write to the
-    /// next leader. `None` if the write cannot safely be resent.
-    pub data: Option<(Bytes, Caller)>,
 }
 
 /// True if the log can take a write of this size now. The entries that are not durable yet must
@@ -507,20 +504,24 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
 /// The leader checks further writes before `command` has been applied, so the state alone would be
 /// outdated for those checks. This records whether `command` puts the cluster into or out of
 /// standby, whether it finishes a restore, and which sessions it creates or might destroy.
-fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
-    let stored_sessions = context.apply.view().sessions();
-    // `Finish` completes the restore of a backup. Remember its log index, because the leader holds
+fn note_pending_changes(context: &mut WriteContext<'_>, command: &Command) {
+    // Remember the log index at which the restore of a backup finishes, because the leader holds
     // back new writes until the restored state is applied.
-    //
-    // This is not an arm of the `match` below, because `Finish` must also reach the `_` arm. That
-    // arm records which sessions a command may end, and a restore may end any of them.
     if let Command::Backup(BackupCommand::Finish { .. }) = command {
         context.leader_state.restored_through = context.consensus.last_index();
     }
+    if let Command::System(SystemCommand::Mode(wanted)) = command {
+        context.leader_state.mode = Some(wanted.after(context.leader_state.mode));
+    } else {
+        note_session_changes(context, command);
+    }
+}
+
+/// Records which sessions a newly appended command creates, destroys or might end. A restore, for
+/// example, may end any of them.
+fn note_session_changes(context: &mut WriteContext<'_>, command: &Command) {
+    let stored_sessions = context.apply.view().sessions();
     match command {
-        Command::System(SystemCommand::Mode(wanted)) => {
-            context.leader_state.mode = Some(wanted.after(context.leader_state.mode));
-        }
         Command::Session(SessionCommand::Create(create)) => {
             let index = context.consensus.last_index();
             context

@@ -1,11 +1,12 @@
-//! Limits on the rate of requests. Clients send in bursts, so each limit is a bucket of requests:
-//! it refills at a steady rate up to a maximum, and each request takes one out.
+//! Limits on the rate of requests. Clients send in bursts, so each limit is a bucket of requests
+//! (`RateLimit`): it refills at a steady rate up to a maximum, and each request takes one out.
 //!
-//! One client must not be able to use up a limit for everyone. So each ACL token and each address
-//! gets an equal share, and a request within both of its shares may borrow from an empty bucket.
+//! One client must not be able to use up a limit for everyone. So a `FairLimit` gives each active
+//! ACL token an equal share of its rate, and likewise each active address (`Shares`). A request
+//! within both of its shares may borrow from the overall bucket when that is empty.
 //!
-//! `Priority` decides what an overloaded server refuses. The limits in this module
-//! apply regardless of load.
+//! `RequestLimits` has one `FairLimit` for reads and one for writes. They apply regardless of load,
+//! whereas `Priority` decides what an overloaded server refuses.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -43,9 +44,8 @@ pub enum RateVerdict {
 pub struct RateLimit {
     per_s: f64,
     burst: f64,
-    /// The number of requests that the bucket allows right now. Each admitted request subtracts
-    /// one. A client that has used less than its equal share of the limit may be admitted even if
-    /// the bucket is empty, so the number can become negative.
+    /// The number of requests that the bucket allows right now. Negative if requests have borrowed
+    /// from the empty bucket.
     available: f64,
     refilled_at: Duration,
 }
@@ -95,32 +95,25 @@ pub struct RequestSender {
     pub address: Option<IpAddr>,
 }
 
-/// A rate limit reserves an equal share of its rate for each active ACL token, and likewise for
-/// each active client address. A token or address stops counting as active once it has sent no
-/// request for this long.
+/// An ACL token or address loses its share of a rate limit once it has sent no request for this
+/// long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
-/// A rate limit reserves an equal share of its rate for each active ACL token, and likewise for
-/// each active client address. This is the maximum number of tokens, and of addresses, that get a
-/// share. A request from any further one is admitted only while the overall limit is not used up.
+/// The maximum number of ACL tokens, and of addresses, that get a share of a rate limit. A request
+/// from any further one is admitted only while the overall limit is not used up.
 const SHARES_MAX: usize = 1 << 14;
 
 /// Divides a limit into equal shares, one for each active holder (an ACL token or an address).
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Shares<K> {
     by_holder: SortedMap<K, RateLimit>,
-    /// The last time at which idle clients were removed from `by_holder`, the map with one rate
-    /// limit for each ACL token or address.
+    /// The last time at which the shares of idle ACL tokens or addresses were removed.
     cleaned_at: Duration,
 }
 
 impl<K: Ord> Shares<K> {
-    /// Returns the token bucket that tracks the fair share of one client, `holder` (an ACL token or
-    /// an address), refilled up to `now`. `whole` is the limit for all clients together. Its rate
-    /// is divided equally among the clients that have sent requests recently.
-    ///
-    /// Returns `None` if there are more than `SHARES_MAX` such clients. A client without a share is
-    /// admitted only while `whole` is not used up.
-    fn of(&mut self, holder: K, whole: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
+    /// Returns the share that `holder` (an ACL token or an address) has of the limit `overall`,
+    /// refilled up to `now`. Returns `None` if there would be more than `SHARES_MAX` shares.
+    fn of(&mut self, holder: K, overall: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
         if now >= self.cleaned_at + IDLE_TIME_MAX {
             self.cleaned_at = now;
             self.by_holder
@@ -132,13 +125,13 @@ impl<K: Ord> Shares<K> {
         if holder_count > SHARES_MAX {
             return None;
         }
-        let per_s = whole.per_s / f64::from(u16::try_from(holder_count).ok()?);
+        let per_s = overall.per_s / f64::from(u16::try_from(holder_count).ok()?);
         let half_second_burst = per_s / 2.0;
         let new_share = RateLimit::new(per_s, half_second_burst)?;
         let burst = new_share.burst;
 
-        // Update the rate of an existing bucket too, because the number of clients that divide the
-        // limit may have changed.
+        // Update the rate of an existing share too, because the number of tokens or addresses that
+        // divide the limit may have changed.
         let share = self.by_holder.entry(holder).or_insert(new_share);
         share.per_s = per_s;
         share.burst = burst;
@@ -154,55 +147,54 @@ type AccessorOrAddress = (Option<String>, Option<IpAddr>);
 #[derive(Clone, Debug, PartialEq)]
 struct FairLimit {
     /// The limit on all senders together.
-    whole: RateLimit,
-    /// One token bucket for each ACL token that was used recently. The overall request rate is
-    /// divided equally among these buckets. Requests without a known ACL token get one bucket for
-    /// each client IP address instead.
+    overall: RateLimit,
+    /// One share for each ACL token that was used recently. Requests without a known ACL token get
+    /// one share for each client IP address instead.
     by_token_or_address: Shares<AccessorOrAddress>,
-    addresses: Shares<Option<IpAddr>>,
+    /// One share for each client IP address, whichever ACL tokens it uses.
+    by_address: Shares<Option<IpAddr>>,
 }
 
 impl FairLimit {
     /// Returns `None` for a negative rate, which means "unlimited".
     fn new(per_s: f64) -> Option<FairLimit> {
         Some(FairLimit {
-            whole: RateLimit::new(per_s, per_s)?,
+            overall: RateLimit::new(per_s, per_s)?,
             by_token_or_address: Shares::default(),
-            addresses: Shares::default(),
+            by_address: Shares::default(),
         })
     }
 
     fn allows(&mut self, sender: RequestSender, now: Duration) -> bool {
         let RequestSender { accessor, address } = sender;
         let FairLimit {
-            whole,
+            overall,
             by_token_or_address,
-            addresses,
+            by_address,
         } = self;
         let token_key = match accessor {
             Some(accessor) => (Some(accessor), None),
             None => (None, address),
         };
-        let token_share = by_token_or_address.of(token_key, whole, now);
-        let address_share = addresses.of(address, whole, now);
+        let token_share = by_token_or_address.of(token_key, overall, now);
+        let address_share = by_address.of(address, overall, now);
 
-        // A client that has stayed within its fair share may send a request even if the overall
-        // token bucket, `whole`, is empty. The bucket's level then goes negative, but by no more
-        // than half of its capacity. That bounds how far all clients together can exceed the limit.
+        // Clients may borrow at most half of the overall bucket's capacity. That bounds how far all
+        // of them together can exceed the limit.
         let debt_max = match (&token_share, &address_share) {
-            (Some(token), Some(address)) if may_borrow(whole, token, address) => whole.burst / 2.0,
+            (Some(token), Some(address)) if may_borrow(overall, token, address) => {
+                overall.burst / 2.0
+            }
             _ => NO_DEBT,
         };
-        whole.refill(now);
-        let is_within = whole.take(debt_max);
+        overall.refill(now);
+        let is_within = overall.take(debt_max);
         if !is_within {
             return false;
         }
 
-        // Also count the request in the token buckets of its ACL token and of its address. The
-        // request is allowed even if these buckets are empty. They are used only to decide whether
-        // a client has stayed within its fair share, and so may still send requests when the
-        // overall limit is used up.
+        // Count the request in the shares of its ACL token and its address. An empty share does not
+        // refuse the request: it only keeps the client from borrowing.
         if let Some(share) = token_share {
             share.take(NO_DEBT);
         }
@@ -213,26 +205,23 @@ impl FairLimit {
     }
 }
 
-/// Decides whether to admit a client's request even if the overall rate limit `whole` is used up.
+/// Decides whether to admit a client's request even if the rate limit `overall` is used up.
 /// This keeps busy clients from locking out the others. The client qualifies if its ACL token and
 /// its address have each used less than an equal share of the limit.
-fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
-    // A client's fair share matters only if it competes with other clients, so find out whether it
-    // does. The overall rate is divided equally among the ACL tokens that have recently sent
-    // requests, and separately among the addresses. A share below the overall rate thus means that
-    // there are competitors.
-    let shares_with_other_tokens = token_share.per_s < whole.per_s;
-    let shares_with_other_addresses = address_share.per_s < whole.per_s;
-    if shares_with_other_tokens && token_share.available < 1.0 {
+fn may_borrow(overall: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
+    // The overall rate is divided equally among the active ACL tokens, and separately among the
+    // addresses. So a share with a lower rate means that the client has competitors.
+    let has_other_tokens = token_share.per_s < overall.per_s;
+    let has_other_addresses = address_share.per_s < overall.per_s;
+    if has_other_tokens && token_share.available < 1.0 {
         return false;
     }
-    if shares_with_other_addresses && address_share.available < 1.0 {
+    if has_other_addresses && address_share.available < 1.0 {
         return false;
     }
-    // A client that has stayed within its fair share may send a request even when the overall rate
-    // limit is used up. This protects it from other, busier clients. But if no other ACL token or
-    // address is active, the client has used up the limit by itself, so return false.
-    shares_with_other_tokens || shares_with_other_addresses
+    // If no other ACL token or address is active, the client has used up the limit by itself, and
+    // may not borrow.
+    has_other_tokens || has_other_addresses
 }
 
 /// The limits on the requests that a server receives from its clients and from client agents.

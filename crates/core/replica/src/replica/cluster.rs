@@ -2,9 +2,12 @@
 //! The `bootstrap` module has the rules; this module finds the facts for them in the state and in
 //! the gossip pool.
 //!
-//! A server that starts without data can create a new cluster next to an existing one. So a cluster
-//! that is only minutes old and has no user data may be abandoned: its server "gives way", which
-//! means that it stops, drops its data and joins the existing cluster.
+//! A server that starts without data can create a new cluster next to an existing one, which holds
+//! the real data. There are two remedies:
+//!
+//! - The new cluster goes into standby, in which it refuses ordinary writes (`stand_by_if_new`).
+//! - Its server "gives way": it stops, drops its data and joins the existing cluster. `give_way`
+//!   does this for a young cluster without user data, and `give_up_forming` for an unformed one.
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::cluster_settings::{GateSource, Mode, SystemCommand};
@@ -40,9 +43,8 @@ fn cluster_discovery<'a>(
     Some(ClusterDiscovery {
         own: &replica.membership.hello()?.server.name,
         pool: replica.leadership.tasks.pool.members(),
-        // True while this server has addresses to join, but has not yet received the member list of
-        // the gossip pool from another agent. The server then waits for a while before it starts a
-        // new cluster, because the pool may already contain one.
+        // A server with addresses to join waits for the gossip pool's member list for a while
+        // before it starts a new cluster, because the pool may already contain one.
         joins: replica.config.joins && !replica.leadership.tasks.pool.is_complete,
         remembered: replica.config.remembered_cluster,
         now: replica.clock.now(),
@@ -146,14 +148,8 @@ fn is_young(replica: &ReplicaState) -> bool {
         .is_some_and(|root| bootstrap::is_young(root.not_before_s, clock.wall_ms, clock.now()))
 }
 
-/// Puts a new cluster in `Mode::Withdrawn` if it should not be used yet. Until that mode is
-/// changed, the cluster refuses ordinary writes, and hides from Consul's agents. A backup can still
-/// be restored.
-///
-/// This is done if a server of the new cluster was started with `start_in_standby`. It is also done
-/// if a server has seen another cluster's servers in the gossip pool, even ones that are down.
-/// Those servers may hold the datacenter's real data, and writes to the new cluster would split the
-/// data in two.
+/// Puts a new cluster in standby (`Mode::Withdrawn`) if it should not be used yet. In standby, the
+/// cluster refuses ordinary writes and hides from Consul's agents, but a backup can be restored.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     let tasks = &replica.leadership.tasks;
     let view = replica.log.view();
@@ -161,20 +157,15 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
         return;
     }
     let cluster = view.system().cluster_id;
-    // Decide whether to put this cluster in standby, a mode that rejects writes. If gossip has
-    // found servers of another cluster, this cluster may have been created by accident, while the
-    // other one holds the real data. So go into standby if this cluster is only minutes old or has
-    // no user data.
-    //
-    // An operator can also ask for standby with the setting `start_in_standby`, to keep a new
-    // cluster empty until Consul's data has been migrated to it. That setting applies only while
-    // the cluster has no user data.
-    let is_due = if tasks.pool.has_met_servers(cluster) {
+    let needs_standby = if tasks.pool.has_met_servers(cluster) {
+        // The gossip pool has had servers of another cluster. Even if they are down, they may hold
+        // the datacenter's real data, which writes to this cluster would split in two.
         is_young(replica) || is_unused(replica)
     } else {
+        // The setting `start_in_standby` keeps a new cluster empty until Consul's data is migrated.
         tasks.pool.asks_for_standby(cluster) && is_unused(replica)
     };
-    if is_due && autopilot::level(replica) >= LEVEL_STANDBY {
+    if needs_standby && autopilot::level(replica) >= LEVEL_STANDBY {
         let (leader, context) = replica.leader_context();
         leader.propose_own(
             context,
@@ -247,11 +238,8 @@ fn has_operator_feature_gate(view: &View) -> bool {
     gates.any(|gate| gate.source == GateSource::Operator)
 }
 
-/// True if a user has registered a node, service or check in the catalog.
-///
-/// `moving_server` is the Raft id of a server that is about to abandon this cluster and join
-/// another. Its node is skipped, because its agent will register the same services and checks in
-/// the other cluster, so they are not lost.
+/// True if a user has registered a node, service or check in the catalog. The node of the server
+/// with the Raft id `moving_server` is skipped.
 fn has_user_registration(view: &View, moving_server: Option<u64>) -> bool {
     let catalog = view.catalog();
     let moving_node = moving_server
@@ -296,31 +284,15 @@ pub(super) fn give_way(
     members: &Members,
     tag: ClusterTag,
 ) -> Result<(), Fatal> {
-    let own_id = replica.config.id;
-    let consensus = &replica.log.consensus;
-    // This server may give up its newly started cluster in order to join an existing one that it
-    // has found in the gossip pool. To do so, it must discard its Raft log. That is safe if it is
-    // the only voter, because then no other server relies on its log entries, and no other server
-    // can commit new ones.
-    let is_sole_voter =
-        members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
-    // To leave its new, empty cluster and join an established one, this server must discard its
-    // Raft log. That is safe only if no other server counts on this log for a majority. So this
-    // server must be either the only voter, or a learner (a member without a vote).
-    let is_dispensable = is_sole_voter || members.learners.contains(&own_id);
-    // This server is deciding whether to give up its new, empty cluster and join an established
-    // one. The gossip pool may contain several established clusters, and the one with the most
-    // agents is chosen. So wait until the whole pool is known, or this server might join the wrong
-    // one.
-    let decides = is_dispensable && replica.leadership.tasks.pool.is_complete;
+    // Wait until the whole gossip pool is known. It may contain several established clusters, and
+    // the one with the most agents must be chosen.
+    let decides = may_discard_log(replica, members) && replica.leadership.tasks.pool.is_complete;
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
-    // A server may have started a new cluster by accident, next to an existing one. If the new
-    // cluster has no user data, the server discards it and joins the existing one. Do not do that
-    // while the log has unapplied entries, because they may contain user data that is not visible
-    // yet.
-    let has_unapplied_entries = consensus.last_index() > replica.log.apply.at();
+    // Keep the cluster while the log has unapplied entries, because they may contain user data that
+    // is not visible yet.
+    let has_unapplied_entries = replica.log.consensus.last_index() > replica.log.apply.at();
     if !decides || cluster.is_temporary || has_unapplied_entries {
         return Ok(());
     }
@@ -335,6 +307,15 @@ pub(super) fn give_way(
     }
 }
 
+/// True if no other server counts on this server's Raft log for a majority. This server must be
+/// either the only voter, or a learner (a member without a vote).
+fn may_discard_log(replica: &ReplicaState, members: &Members) -> bool {
+    let own_id = replica.config.id;
+    let is_sole_voter =
+        members.voters == [own_id] && !members.is_changing() && replica.log.consensus.is_elected();
+    is_sole_voter || members.learners.contains(&own_id)
+}
+
 /// Stops this server if it is still waiting for `bootstrap_expect` servers to form a cluster with
 /// it, while other servers have formed a cluster without it. That can happen if more new servers
 /// were started than `bootstrap_expect` requires. The servers that this one waits for then belong
@@ -343,38 +324,15 @@ pub(super) fn give_way(
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
 pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Result<(), Fatal> {
-    let log = &replica.log;
-    let membership = &replica.membership;
-    if !log.view().system().cluster_id.is_nil() || replica.role.is_leader {
+    if !replica.log.view().system().cluster_id.is_nil() || replica.role.is_leader {
         return Ok(());
     }
-    // Check that this server is certainly the only voter. It must be the leader and have applied an
-    // entry of its own term. Otherwise its log might hold an unapplied entry that adds another
-    // voter.
-    let is_forming_alone = !membership.is_formed(log.view(), members)
-        && members.voters == [replica.config.id]
-        && log.consensus.is_elected()
-        && log.applied_own_term()
-        && !has_learner_with_entries(replica, members);
-    // Decide whether this server may drop its Raft log in order to join a cluster that other
-    // servers have formed. It may do so in two cases:
-    //
-    // - It is the only voter, and is still waiting for `bootstrap_expect` voters
-    //   (`is_forming_alone`). It has then accepted no writes, and no other server relies on its
-    //   log.
-    // - The leader of the formed cluster has sent it `Refusal::Unformed`, which says that its log
-    //   is left over from a failed attempt to form a cluster. That refusal is ignored while this
-    //   server follows a live leader (`has_live_leader`).
-    //
-    // Otherwise it keeps its log, because it might already be a member of the formed cluster and
-    // merely lag behind.
-    let has_live_leader =
-        || log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now());
-    let is_refused = membership.refused_by == Some(Refusal::Unformed) && !has_live_leader();
-    if !is_forming_alone && !is_refused {
+    // Except in these two cases, keep the Raft log: this server might already be a member of the
+    // formed cluster, and merely lag behind.
+    if !is_forming_alone(replica, members) && !is_refused_as_unformed(replica) {
         return Ok(());
     }
-    let Some(other) = membership.formed_elsewhere() else {
+    let Some(other) = replica.membership.formed_elsewhere() else {
         return Ok(());
     };
     let recoveries = u32::try_from(other.recoveries.len()).unwrap_or(u32::MAX);
@@ -387,6 +345,29 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
         name: other.server.name.clone(),
         cluster,
     })
+}
+
+/// True if this server is the only voter, and is still waiting for `bootstrap_expect` voters. It
+/// has then accepted no writes, and no other server relies on its log.
+fn is_forming_alone(replica: &ReplicaState, members: &Members) -> bool {
+    let log = &replica.log;
+    // The list of voters is certain only on a leader that has applied an entry of its own term.
+    // Otherwise the log might hold an unapplied entry that adds another voter.
+    !replica.membership.is_formed(log.view(), members)
+        && members.voters == [replica.config.id]
+        && log.consensus.is_elected()
+        && log.applied_own_term()
+        && !has_learner_with_entries(replica, members)
+}
+
+/// True if the leader of a formed cluster has told this server that its log is left over from a
+/// failed attempt to form one. That refusal is ignored while this server follows a live leader.
+fn is_refused_as_unformed(replica: &ReplicaState) -> bool {
+    let log = &replica.log;
+    let membership = &replica.membership;
+    let has_live_leader =
+        || log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now());
+    membership.refused_by == Some(Refusal::Unformed) && !has_live_leader()
 }
 
 /// True if a learner (a member without a vote) has received any part of the log.

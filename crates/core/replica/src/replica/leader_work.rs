@@ -39,9 +39,8 @@ pub(super) fn request(
     // Any server can list the members itself, if the client accepts a stale answer.
     let is_local = matches!(work, LeaderWork::Signal(Signal::Members { is_stale: true }));
     if replica.leads() || is_local {
-        // Give the request an `Origin`, a unique id that lets it be retried after a change of
-        // leader without being applied twice. The only server of a cluster never loses its
-        // leadership, so it skips this.
+        // Give the request a unique id, so that it can be retried after a change of leader. The
+        // only server of a cluster never loses its leadership, so it needs none.
         let origin = match origin {
             None if replica.log.consensus.has_peers() => Some(replica.requests.forwarding.begin()),
             origin => origin,
@@ -78,9 +77,8 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
                 number: message.number,
                 result,
             };
-            // The leader runs an older version of Tribune that would be unable to decode this
-            // request, so do not send it. Instead, `response` above imitates a refusal from the
-            // leader. Process it like a real response, so that the client gets the error.
+            // The leader is too old to decode this request. Process the refusal like a response
+            // from the leader, so that the client gets the error.
             let applied_at = replica.log.apply.at();
             if let Some(effect) = replica.requests.receive(now, applied_at, response) {
                 effects.push(effect);
@@ -121,11 +119,9 @@ fn refuse_unsupported(
             if command::may_write(leader_level, command).is_ok() {
                 return None;
             }
-            // The leader runs a version that is too old for this command, so refuse the command
-            // here. The client should get the same error that the leader would return. To obtain
-            // that error, repeat the leader's check of the command against the data format that the
-            // cluster has enabled. The check is sure to fail, because the enabled format is never
-            // newer than the leader supports.
+            // Give the client the error that the leader would return, by checking the command
+            // against the data format that the cluster has enabled. This check fails too, because
+            // that format is never newer than the leader supports.
             let refusal = command::may_write(replica.log.view().system().level, command).err()?;
             Some(Ok(LeaderAnswer::Write {
                 outcome: Outcome::Refused(refusal),
@@ -163,26 +159,35 @@ pub(super) fn carry_out(
             };
             start_write(replica, pending);
         }
-        LeaderWork::Signal(signal) => {
-            let outcome = carry_out_signal(replica, &signal);
-            let has_begun_transfer = outcome.is_none();
-            if has_begun_transfer && let Some(origin) = origin {
-                // Leadership is being transferred, so keep the request for the next leader.
-                let deadline = replica.clock.now() + transfer::time_max(replica);
-                let work = LeaderWork::Signal(signal);
-                let forwarding = &mut replica.requests.forwarding;
-                if let Some(answer) = forwarding.take_back(origin, request, work, deadline) {
-                    effects.push(client_effect(answer));
-                }
-                return;
-            }
-            if let Some(origin) = origin {
-                replica.requests.forwarding.end(origin);
-            }
-            let result = outcome.unwrap_or(Err(ClusterError::LeadershipLost));
-            effects.push(Effect::Signalled { request, result });
-        }
+        LeaderWork::Signal(signal) => answer_own_signal(replica, request, signal, origin, effects),
     }
+}
+
+/// Carries out a signal from one of this server's own clients, and answers it. A signal that starts
+/// a transfer of leadership is kept for the next leader instead, if it has an `origin`.
+fn answer_own_signal(
+    replica: &mut ReplicaState,
+    request: RequestId,
+    signal: Signal,
+    origin: Option<Origin>,
+    effects: &mut Vec<Effect>,
+) {
+    let outcome = carry_out_signal(replica, &signal);
+    if let Some(origin) = origin {
+        let has_begun_transfer = outcome.is_none();
+        if has_begun_transfer {
+            let deadline = replica.clock.now() + transfer::time_max(replica);
+            let work = LeaderWork::Signal(signal);
+            let forwarding = &mut replica.requests.forwarding;
+            if let Some(answer) = forwarding.take_back(origin, request, work, deadline) {
+                effects.push(client_effect(answer));
+            }
+            return;
+        }
+        replica.requests.forwarding.end(origin);
+    }
+    let result = outcome.unwrap_or(Err(ClusterError::LeadershipLost));
+    effects.push(Effect::Signalled { request, result });
 }
 
 /// Carries out a request that another server has forwarded for one of its clients.
@@ -217,10 +222,7 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
     }
     match work {
         LeaderWork::Write(command, options) => {
-            // Build the unique id by which the cluster detects a retry of this write. `process`
-            // identifies the server or agent process that first received the write, and `number` is
-            // that process's sequence number for it. `answered` says that the process will not
-            // retry any write with a sequence number up to that value.
+            // A resent write keeps its `process` and `number`, so they serve as its unique id.
             let origin = Origin {
                 process,
                 sequence: number,
@@ -236,9 +238,8 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
             start_write(replica, pending);
         }
         LeaderWork::Signal(signal) => {
-            // If `signal` asks for a transfer of leadership and the transfer has started, there is
-            // no outcome yet, so send no response. The server that forwarded `signal` then repeats
-            // it to the next leader, which can report that the transfer is done.
+            // A signal that has started a transfer of leadership gets no response. The forwarding
+            // server repeats it to the next leader, which reports the outcome.
             if let Some(outcome) = carry_out_signal(replica, &signal) {
                 let response = LeaderResponse {
                     process,
@@ -290,10 +291,7 @@ fn carry_out_signal(
         now: replica.clock.now(),
         wall_ms: replica.clock.wall_ms,
     };
-    Some(Ok(match signal {
-        // `transfer::request` returns `None` if it has started to hand the leadership to another
-        // server. The `?` then makes this function return `None`, because only the next leader can
-        // report the outcome.
+    let outcome = match signal {
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         // Before a migration from Consul, or after a rollback to it, clients may be using Consul's
         // servers instead of this cluster. Consul may then grant a lock that a session of this
@@ -316,9 +314,8 @@ fn carry_out_signal(
         }
         Signal::Usage(accessor) => SignalOutcome::Usage(state.acl.usage(accessor)),
         Signal::Relay(relay) => state.relays.carry_out(replica.clock.now(), relay),
-        // Agents can sync KV keys to local files. With `Signal::Report`, an agent tells the leader
-        // how up to date its files are. `Signal::Reports` and `Signal::Failures` below read those
-        // stored reports.
+        // An agent that syncs KV keys to local files reports how up to date they are.
+        // `Signal::Reports` and `Signal::Failures` read the stored reports.
         Signal::Report(report) => {
             let is_settled = state
                 .pushes
@@ -326,9 +323,8 @@ fn carry_out_signal(
             if is_settled {
                 SignalOutcome::Done
             } else {
-                // The leader wants the agent to report the state of its synced files again soon,
-                // for example because `report` could not be stored. By convention, agents read the
-                // reply `NotFound` as that request, and not as an error.
+                // Agents read `NotFound` as a request to report again soon, and not as an error.
+                // One cause is that `report` could not be stored.
                 SignalOutcome::NotFound
             }
         }
@@ -361,8 +357,8 @@ fn carry_out_signal(
             state.tokens.ask();
             SignalOutcome::Done
         }
-        // Restoring a backup must not delete the ACL tokens that agents use. Return the tokens that
-        // the agents have reported to this leader, and the agents whose report is still missing.
+        // Return the ACL tokens that agents have reported to this leader, and the agents whose
+        // report is still missing.
         Signal::TokenReports => {
             let agents = replica.leadership.tasks.pool.agents(replica.log.view());
             SignalOutcome::TokenReports(state.tokens.reports(agents))
@@ -373,7 +369,8 @@ fn carry_out_signal(
             SignalOutcome::Election(succession.election(now, replica.config.id, replica.log.view()))
         }
         Signal::Members { .. } => SignalOutcome::Members(members::status(replica)),
-    }))
+    };
+    Some(Ok(outcome))
 }
 
 fn start_write(replica: &mut ReplicaState, write: PendingWrite) {

@@ -50,7 +50,7 @@ impl ReplicatedLog {
     ) -> Result<ReplicatedLog, Fatal> {
         let RestoredState {
             mut store,
-            mut term,
+            term: snapshot_term,
             mut members,
             snapshot_bytes,
             format,
@@ -58,7 +58,7 @@ impl ReplicatedLog {
         let mut compaction = Compaction::new(store.at().0, snapshot_bytes);
         let snapshot = SnapshotSource {
             index: store.at().0,
-            term,
+            term: snapshot_term,
             members: members.clone(),
         };
         if members.is_empty() {
@@ -69,19 +69,19 @@ impl ReplicatedLog {
         // Raft node, `consensus`. That is only created further down, so collect them in
         // `member_changes`.
         let mut entries = entries.into_iter().peekable();
+        let mut applied_term = snapshot_term;
         let mut member_changes = Vec::new();
         let mut lock_delays = LockDelays::saved(&store.view(), config.wall_ms);
         while let Some(entry) = entries.next_if(|entry| entry.index <= hard_state.commit) {
             let events = replay(&mut store, &entry)?;
-            // `compaction` decides when the next snapshot is due, based on how long the log takes
-            // to replay. Tell it about each replayed entry: `changed` counts the entry's changes,
-            // and `applied` below counts its bytes.
+            // Count each replayed entry's changes and bytes, because `compaction` schedules the
+            // next snapshot by how long the log takes to replay.
             let entry_count = 1;
             compaction.changed(entry_count, &events);
             let entry_age_ms = config.wall_ms.saturating_sub(store.stamp_ms());
             lock_delays.replay_events(entry_age_ms, events);
             compaction.applied(entry.data.len());
-            term = entry.term;
+            applied_term = entry.term;
             if entry.kind == KIND_MEMBERS {
                 member_changes.push(entry.data);
             }
@@ -90,10 +90,9 @@ impl ReplicatedLog {
 
         let view = store.view();
         if let Some(clock) = &view.system().age_clock {
-            // If the state has an `age_clock`, which measures the cluster's running time, then it
-            // also stores the deadline of every lock delay by that clock. Replace the lock delays
-            // that were computed above from this machine's wall clock with the stored ones. The
-            // wall clock could be wrong, and make them expire early.
+            // Prefer the lock delays that the state stores by the cluster's running time. Those
+            // replayed above rely on this machine's wall clock, which could be wrong and end them
+            // early.
             lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &unapplied));
         }
 
@@ -102,7 +101,7 @@ impl ReplicatedLog {
             members,
             hard_state,
             applied_index: store.at().0,
-            applied_term: term,
+            applied_term,
             entries: unapplied,
             entropy: fork_entropy(entropy),
         })?;

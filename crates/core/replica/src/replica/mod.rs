@@ -196,10 +196,8 @@ impl Replica {
             self.state.leadership.lease.revoke();
         }
         if let Some(by_ms) = self.state.clock.set_wall(wall_ms) {
-            // The wall clock has jumped by `by_ms`. The cluster measures the age of stored data by
-            // adding up the time between the timestamps of log entries, so a forward jump would
-            // make data seem older than it is. Set a flag that makes the leader leave the jump out
-            // when it appends its next entry. A backward jump is never added, so it needs no flag.
+            // Make the leader leave a forward jump of the wall clock out of the age of stored data,
+            // which would otherwise seem older than it is. A backward jump is never counted.
             if by_ms > 0 {
                 self.state.leadership.tasks.writes.has_clock_jumped_ahead = true;
             }
@@ -402,16 +400,14 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
-        // If a new cluster finds an existing cluster in its gossip pool, it must stop accepting
-        // writes (go into standby), because the existing cluster holds the real data. The command
-        // for standby can be written only after the new cluster has upgraded to a log format that
-        // has it. So check on every tick, and not just when the gossip pool changes.
+        // Check on every tick whether a new cluster must go into standby, and not just when the
+        // gossip pool changes. The command for standby can be written only after an upgrade of the
+        // data format.
         cluster::stand_by_if_new(replica);
         let (leader_tasks, context) = replica.leader_context();
         leader_tasks.tick(context);
-        // A leader with a full disk queues writes until a deadline, in the hope that another server
-        // takes over. `set_disk_space` also checks that deadline, and fails the queued writes once
-        // it has passed. So call it on every tick, even if the free space has not changed.
+        // Set the disk space even if it has not changed. This also fails the queued writes that
+        // have waited in vain for another server to take over from a leader with a full disk.
         transfer::set_disk_space(replica, replica.disk_space());
         transfer::tick(replica, now, effects);
     }
@@ -481,9 +477,8 @@ fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, c
         // wait for those entries too. Otherwise the first reads in a new cluster could find an
         // empty catalog.
         let must_apply_through = committed.max(role::registered_through(replica));
-        // The confirmed reads normally wait for this server to apply the log up to
-        // `must_apply_through`. A follower whose disk stores no new entries cannot get there, so
-        // with `is_stuck` it forwards the reads to the leader at once.
+        // A follower whose disk stores no new entries cannot apply the log that far, so it forwards
+        // the reads to the leader at once.
         let is_stuck = replica.role.is_stuck();
         replica
             .requests
@@ -530,25 +525,10 @@ fn propose_queued(replica: &mut ReplicaState) {
     }
 }
 
-/// Asks Raft to confirm the waiting reads, and to renew the lease during which the leader may
-/// answer reads without asking other servers.
-///
-/// The lease is measured with `clock.driver_now()`, which keeps running while the process is
-/// suspended. The parameter `now` does not, so with it a leader could wake up and trust a lease
-/// that has already expired.
+/// Asks Raft to confirm the waiting reads, and to renew the leader's read lease.
 fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
-    let driver_now = replica.clock.driver_now();
-    follow_leader(replica, now);
-
-    // Do not renew the leader's read lease once a transfer of leadership has begun in this term.
-    // The successor may take over at any time, without waiting for the lease to expire.
-    let has_transfer_begun = replica.leadership.transfer.term == replica.role.term;
-    let may_renew = replica.role.is_leader && !has_transfer_begun;
-    if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
-        let number = replica.requests.reads.next_number();
-        replica.leadership.lease.renew(number, driver_now);
-        replica.log.consensus.confirm_read(number);
-    }
+    resend_if_leader_changed(replica, now);
+    renew_lease_if_due(replica);
 
     // A new leader holds back the read index requests of followers until its own first log entries
     // are committed. Once they are, pass the requests on to Raft.
@@ -567,12 +547,29 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     }
 }
 
+/// Asks Raft to renew the lease during which the leader may answer reads without asking other
+/// servers.
+fn renew_lease_if_due(replica: &mut ReplicaState) {
+    // Measure the lease with the clock that keeps running while the process is suspended.
+    // Otherwise a leader could wake up and trust a lease that has already expired.
+    let driver_now = replica.clock.driver_now();
+    // Do not renew the leader's read lease once a transfer of leadership has begun in this term.
+    // The successor may take over at any time, without waiting for the lease to expire.
+    let has_transfer_begun = replica.leadership.transfer.term == replica.role.term;
+    let may_renew = replica.role.is_leader && !has_transfer_begun;
+    if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
+        let number = replica.requests.reads.next_number();
+        replica.leadership.lease.renew(number, driver_now);
+        replica.log.consensus.confirm_read(number);
+    }
+}
+
 /// If Raft's leader or term has changed, queues the unconfirmed reads and the forwarded requests to
 /// be sent again, this time to the new leader.
 ///
 /// The leader is taken from Raft itself. `replica.role` may still name the previous one, because it
 /// is updated only at the end of `Replica::step`.
-fn follow_leader(replica: &mut ReplicaState, now: Duration) {
+fn resend_if_leader_changed(replica: &mut ReplicaState, now: Duration) {
     let leader_and_term = (replica.log.consensus.leader(), replica.log.consensus.term());
     if (replica.role.leader, replica.role.term) != leader_and_term {
         replica.requests.reads.restart();
@@ -617,9 +614,8 @@ fn apply_committed(
         events,
     }));
     effects.append(&mut answers);
-    // A new leader keeps clients' writes in a queue until its own first log entries are applied,
-    // because it checks each write against the applied state. Those entries may just have been
-    // applied, so try the queued writes again.
+    // A new leader queues clients' writes until its own first log entries are applied. That may
+    // just have happened, so try the queued writes again.
     propose_queued(replica);
     leader_work::answer_writes(replica, effects);
     answer_clients(

@@ -19,13 +19,15 @@ use crate::effect::{Effect, Notice};
 use crate::leader::disk_space::DiskSpace;
 use crate::request_types::{HandOver, SignalOutcome};
 
-/// A leader whose disk is full, stalled or unwritable hands the leadership to another server, but
-/// only after it has led for this long. Otherwise the leadership would go round in circles when all
-/// servers have such disks.
+/// A leader hands over because of a bad disk only after it has led for this long. Otherwise the
+/// leadership would go round in circles when all servers have bad disks.
 const BAD_DISK_AFTER: Duration = Duration::from_secs(10);
 /// The longest time that writes wait, instead of failing, while another server takes over from a
 /// leader with a full disk. The takeover usually needs only a few tenths of a second.
 const TAKEOVER_MAX: Duration = Duration::from_secs(3);
+/// The deadline for queued writes if no takeover is expected. It is in the past, so writes for
+/// which the disk has no room fail at once.
+const NO_TAKEOVER: Duration = Duration::ZERO;
 /// The leader gives up an operator's transfer after this number of election timeouts.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
 /// A leader with a slow disk hands over the leadership only to a server that stores log entries
@@ -35,16 +37,12 @@ const BETTER_FACTOR: u32 = 4;
 /// A server's disk is fast enough for a leader if it stores a log entry in fewer ticks than this.
 /// 20 ticks are two seconds.
 const DELAY_TICKS_MAX: u32 = 20;
-/// `quick_successor` picks the next leader from the servers that store a log entry in fewer than
-/// `ticks_max` timer ticks. Pass this value as `ticks_max` to accept a server however long it
-/// takes.
+/// A value for `ticks_max` that accepts a successor however long it takes to store a log entry.
 const ANY_DELAY: u32 = u32::MAX;
-/// Pass this to the function `successor` to let it choose any server as the next leader, rather
-/// than one particular server.
+/// Lets the function `successor` choose any server as the next leader.
 const ANY_SERVER: Option<u64> = None;
-/// A leader whose disk is almost full wants to hand the leadership to a voter with a fast disk. It
-/// measures the voters' disks by appending no-op entries to the log. This is the minimum time
-/// between those entries, because each one uses up some of the remaining space.
+/// The minimum time between the no-op entries with which a leader measures the voters' disks while
+/// its own is almost full. Each entry uses up some of the remaining space.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Handles an operator's request to transfer the leadership away from the leader of `term`. The
@@ -57,9 +55,8 @@ pub(super) fn request(
     term: u64,
     to: Option<u64>,
 ) -> Option<SignalOutcome> {
-    // The server that received the operator's request resends it until it is answered, so it also
-    // reaches the new leader. The transfer is done if this server is the requested successor. If no
-    // successor was named, it is done once a later term has begun.
+    // The operator's request is resent until it is answered, so it may now have reached the new
+    // leader. The transfer is then done.
     let is_done = match to {
         Some(to) => to == replica.config.id,
         None => term < replica.role.term,
@@ -79,8 +76,8 @@ pub(super) fn request(
     None
 }
 
-/// An operator can request a leadership transfer. Returns the time after which such a transfer
-/// counts as failed.
+/// Returns the time after which a leadership transfer that an operator has requested counts as
+/// failed.
 pub(super) fn time_max(replica: &ReplicaState) -> Duration {
     replica.clock.election_timeout() * ELECTION_TIMEOUTS_MAX
 }
@@ -100,22 +97,18 @@ fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
 fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u64> {
     let delays = &replica.leadership.transfer.delays;
     let own_ticks = delays.ticks(replica.config.id);
-    let better_ticks = own_ticks.div_ceil(BETTER_FACTOR);
+    let better_ticks_max = own_ticks.div_ceil(BETTER_FACTOR);
     let has_space = |id| has_disk_space(replica, id);
     match reason {
-        HandOver::StalledDisk => quick_successor(replica, better_ticks, |_any_server| true),
-        // The leader's disk is almost full, but can still be written. The problem is space and not
-        // speed, so accept any server that has free space and a reasonably fast disk. It must store
-        // a log entry in fewer than `DELAY_TICKS_MAX` ticks.
+        HandOver::StalledDisk => quick_successor(replica, better_ticks_max, |_any_server| true),
+        // The leader's disk is almost full, but can still be written. The successor needs free
+        // space, but its disk need not be faster than the leader's.
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader cannot write to its disk at all. Look for a new leader that has free space and
-        // a fast disk, because an election among slow disks would leave the cluster without a
-        // leader for long. "Fast" means storing a log entry in a fraction of the time that the
-        // leader has been waiting for its own disk (`better_ticks`). That time keeps growing, so
-        // even a slow server qualifies eventually.
-        _ => quick_successor(replica, better_ticks, has_space),
+        // The leader cannot write to its disk at all. Its own delay keeps growing, so even a slow
+        // server with free space qualifies eventually.
+        _ => quick_successor(replica, better_ticks_max, has_space),
     }
 }
 
@@ -159,48 +152,45 @@ fn voter_with_longest_log(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bo
 /// because the next leader may have room for them.
 pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let now = replica.clock.now();
-    // A leader that is short of disk space tries to hand the leadership to another server. If a
-    // handover is likely, writes are queued for the next leader instead of being refused.
-    //
-    // This is only an estimate: `tick` also requires the other server to have a better disk. If no
-    // handover follows, the queued writes fail after `TAKEOVER_MAX`. That delay occurs at most once
-    // per term.
-    let expects_takeover = replica.role.is_leader
-        && space != DiskSpace::Ample
-        && hand_over_reason(replica, now, space).is_some()
-        && successor(replica, ANY_SERVER).is_some();
-    // If the leader's disk is too full for a write, the write can wait in a queue for another
-    // server to take over as leader. It waits until the time `queue_until`. If this leader does not
-    // expect to be replaced, that time stays zero, which is in the past, so the write fails at
-    // once.
-    let mut queue_until = Duration::ZERO;
-    if expects_takeover {
-        let transfer = &mut replica.leadership.transfer;
-        let is_first_wait_of_term = transfer.takeover_term != replica.role.term;
-        if is_first_wait_of_term {
-            transfer.takeover_term = replica.role.term;
-            transfer.takeover_until = now + TAKEOVER_MAX;
-        }
-        queue_until = transfer.takeover_until;
-    }
-    replica
-        .leadership
-        .tasks
-        .writes
-        .set_disk_space(space, now, queue_until);
+    let takeover_until = if expects_takeover(replica, now, space) {
+        begin_takeover_wait(replica, now)
+    } else {
+        NO_TAKEOVER
+    };
+    let writes = &mut replica.leadership.tasks.writes;
+    writes.set_disk_space(space, now, takeover_until);
 
-    // The leader cannot write to its disk, and clients may be waiting for writes that are already
-    // in its log. If there are other servers, they may still commit those writes, so the clients
-    // keep waiting. If this is the only server, the clients get an error. With a disk that is
-    // merely full, they get it only after a while, because space may be freed soon.
+    // If the cluster's only server cannot write to its disk, nobody else can commit the writes in
+    // its log. Send their clients `ClusterError::Unsaved`, or they could wait for ever. With a disk
+    // that is merely full, do so only once it has stalled, because space may be freed soon.
     let has_waited_in_vain =
         space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {
-        // The only server of the cluster cannot write to its disk, so clients could wait for ever
-        // for writes that are already in its Raft log. Send them `ClusterError::Unsaved`. The
-        // writes stay in the log, and may still be applied later.
         replica.leadership.tasks.writes.release_logged();
     }
+}
+
+/// True if this leader is short of disk space, and another server is likely to take over.
+///
+/// This is only an estimate: `tick` also requires the other server to have a better disk. If no
+/// transfer follows, the queued writes fail after `TAKEOVER_MAX`.
+fn expects_takeover(replica: &ReplicaState, now: Duration, space: DiskSpace) -> bool {
+    replica.role.is_leader
+        && space != DiskSpace::Ample
+        && hand_over_reason(replica, now, space).is_some()
+        && successor(replica, ANY_SERVER).is_some()
+}
+
+/// Returns the time until which writes wait for another server to take over. The first call in a
+/// term sets that time, so that writes are delayed at most once per term.
+fn begin_takeover_wait(replica: &mut ReplicaState, now: Duration) -> Duration {
+    let transfer = &mut replica.leadership.transfer;
+    let is_first_wait_of_term = transfer.takeover_term != replica.role.term;
+    if is_first_wait_of_term {
+        transfer.takeover_term = replica.role.term;
+        transfer.takeover_until = now + TAKEOVER_MAX;
+    }
+    transfer.takeover_until
 }
 
 /// Hands over the leadership if there is a reason and a suitable successor. Call this at each tick
@@ -215,10 +205,8 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
-    // A leader whose disk is full or unwritable should hand the leadership to a voter with a fast
-    // disk. To measure the voters' disks, `probe_disks` appends a no-op entry, which the followers
-    // can store even if the leader cannot. Calling it on every tick does not flood the log, because
-    // it appends nothing while the leader has yet to store an earlier entry.
+    // Measure the voters' disks, to find a fast successor. The followers can store the probe even
+    // if the leader's disk is full or unwritable.
     if space.is_blocked() {
         probe_disks(replica);
     }
@@ -231,11 +219,9 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
         Some(HandOver::Requested) => successor(replica, requested_target(replica)),
         Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
         Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
-        // A leadership transfer began in this term, but its cause (such as a full disk) has gone
-        // away. Finish the transfer anyway. The request to take over cannot be withdrawn, and lets
-        // the other server win an election without waiting for this leader's read lease to expire.
-        // So this leader cannot use a lease again in this term, and would have to confirm every
-        // read with a majority.
+        // Finish a transfer even if its cause has gone away. The request to take over cannot be
+        // withdrawn, so this leader can hold no lease again in this term, and would have to confirm
+        // every read with a majority.
         None if has_begun => {
             quick_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
         }
@@ -251,10 +237,9 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
         replica.leadership.succession.own_reason = Some(reason);
         effects.push(Effect::Notice(Notice::HandsOver(reason)));
     }
-    // While this leader holds a read lease, it answers reads without asking a majority. The next
-    // leader does not wait for that lease to expire, so those reads could miss its writes. Give up
-    // the lease first. Hand over the leadership on the next tick, when the threads that serve reads
-    // know that the lease is gone.
+    // Give up the read lease first, because the next leader does not wait for it to expire, and
+    // reads here could miss its writes. Hand over on the next tick, when the threads that serve
+    // reads know that the lease is gone.
     let has_lease = replica.leadership.lease.until() != Duration::ZERO;
     if has_lease {
         replica.leadership.lease.revoke();
@@ -307,9 +292,6 @@ fn hand_over_reason(replica: &ReplicaState, now: Duration, space: DiskSpace) -> 
     if replica.membership.is_leaving || has_left {
         return Some(HandOver::Leaves);
     }
-    // A leader whose disk is full, stalled or unwritable normally hands the leadership to another
-    // server. A new leader waits a while first. Otherwise the leadership would go round in circles
-    // when all servers have such disks.
     if replica.requests.forwarding.leader_age(now) < BAD_DISK_AFTER {
         return None;
     }

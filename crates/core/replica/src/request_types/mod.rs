@@ -59,8 +59,8 @@ pub struct Write {
     pub note: Option<Box<WriteNote>>,
 }
 
-/// Tribune keeps a history of the changes to each KV key. This is what a write adds to that history
-/// about its author: the client's IP address, and the reason that the client gave for the change.
+/// What a write records about its author in the change history of a KV key: the client's IP
+/// address, and the reason that the client gave.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct WriteNote {
     pub address: Option<IpAddr>,
@@ -71,11 +71,8 @@ impl Write {
     /// Rebuilds the options of a write from the metadata in its log entry (`stamp`). A server that
     /// loses the leadership needs this to send its uncommitted writes to the next leader.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
-        // A server that has lost the leadership rebuilds its unfinished writes from their log
-        // entries, to send them to the next leader. In a log entry, an HTTP request without an ACL
-        // token has the source `Source::Client`, with the client's address. That variant is valid
-        // only in log entries. So convert it back to `Source::Http`, and put the address in
-        // `Write::note`.
+        // `Source::Client` is valid only in log entries, where it marks an HTTP request without an
+        // ACL token. Convert it back to `Source::Http`, and put the client's address in the note.
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
             source => (source, None),
@@ -126,9 +123,8 @@ enum SentWrite {
     Http,
     Agent,
     WithCaller(Source, Caller),
-    /// A write that carries the client's address and its reason for the change, to be recorded in
-    /// the history of the written KV keys. The receiver treats it as a write from the HTTP API
-    /// (`Source::Http`).
+    /// A write with a note for the change history of KV keys. The receiver treats it as a write
+    /// from the HTTP API (`Source::Http`).
     WithNote(Caller, Box<WriteNote>),
 }
 

@@ -31,6 +31,10 @@ const FORBIDDEN: u16 = 403;
 const NOT_FOUND: u16 = 404;
 const SERVICE_UNAVAILABLE: u16 = 503;
 
+/// An explanation shows at most this many competing routes, and at most this many warnings. The
+/// listing of all routes is not affected by this limit.
+const ROWS_MAX: usize = 20;
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Explanation {
@@ -75,9 +79,8 @@ pub enum Outcome {
 #[serde(default, rename_all = "PascalCase")]
 pub struct StepRow {
     pub step: String,
-    /// A user can ask what the load balancer would do with a given request. This says what one
-    /// processing step of the matching route, such as a rewrite, would do to that request. Empty if
-    /// the step's description in `step` already says it all.
+    /// What this step of the route, such as a rewrite, would do to the simulated request. Empty if
+    /// the description in `step` already says it all.
     pub effect: String,
 }
 
@@ -129,7 +132,7 @@ pub fn explain(
     let https_redirect = table.https_redirect(&request);
 
     let (entry, end) = if let Some(entry) = table.lookup_tcp(connection) {
-        (Some(&**entry), walk.through(&entry.route))
+        (Some(&**entry), walk.through_route(&entry.route))
     } else if listener.is_tcp {
         let end = End::without_status(Outcome::NoRoute, "no route matches the connection");
         (None, end)
@@ -156,9 +159,9 @@ pub fn explain(
 }
 
 impl Walk<'_> {
-    /// Finds the HTTP route that matches the simulated request, and simulates the route's steps and
-    /// action. Returns the route's entry in `table`, if one matches. Also returns what finally
-    /// happens to the request, such as being forwarded or refused.
+    /// Finds the HTTP route that matches the simulated request, and takes the request through it.
+    /// Returns the route's entry in `table`, if one matches, and what finally happens to the
+    /// request.
     fn through_http_routes<'t>(&mut self, table: &'t Table) -> (Option<&'t Entry>, End) {
         let Found { entry, path, .. } = match table.lookup(&self.request) {
             Ok(found) => found,
@@ -178,11 +181,11 @@ impl Walk<'_> {
         if let Some(normalized_path) = path {
             self.normalize(normalized_path);
         }
-        (Some(entry), self.through(&entry.route))
+        (Some(entry), self.through_route(&entry.route))
     }
 
     /// Takes the request through the steps of `route`, and then through its action.
-    fn through(&mut self, route: &Route) -> End {
+    fn through_route(&mut self, route: &Route) -> End {
         if route.tls.needs_client_certificate && !route.is_closed() {
             self.note(
                 "ask for a client certificate",
@@ -190,11 +193,15 @@ impl Walk<'_> {
             );
         }
         for step in &route.steps {
-            if let Some(end) = self.step(route, step) {
+            if let Some(end) = self.apply_step(route, step) {
                 return end;
             }
         }
+        self.apply_action(route)
+    }
 
+    /// Simulates the action of `route`, for a request that has passed all of its steps.
+    fn apply_action(&mut self, route: &Route) -> End {
         let action = &route.action;
         match action {
             Action::Forward(forward) => {
@@ -248,7 +255,7 @@ impl Walk<'_> {
     }
 
     /// Applies one step of the route. Returns `None` if the request continues after that step.
-    fn step(&mut self, route: &Route, step: &Step) -> Option<End> {
+    fn apply_step(&mut self, route: &Route, step: &Step) -> Option<End> {
         // Some routes apply their IP allow and deny lists to every address in `X-Forwarded-For`.
         if route.tests_every_hop() && self.has_refused_hop(step) {
             self.note(step, "an address in X-Forwarded-For is refused");
@@ -408,16 +415,11 @@ fn mentions_host(warning: &Warning, request: &Request<'_>) -> bool {
     }
 }
 
-/// Decides whether `warning` is relevant to the request that is being explained. `entry` is the
-/// route that matched the request, if any.
+/// True if `warning` is about a service of `entry`, the route that matched the request.
 ///
-/// If a route matched, the warnings about that route's services are relevant. If none matched, the
-/// warnings about routes and instances that were left out of the routing table are relevant,
-/// because they may explain why.
-///
-/// In the second case, this returns false for a warning that a service may not use a host
-/// (`NotAllowed`). Such a warning is relevant only if it is about the request's own host, which
-/// `mentions_host` checks separately.
+/// If no route matched, the warnings about what was left out of the routing table count instead,
+/// because they may explain why. `NotAllowed` is left to `mentions_host`, because it matters only
+/// for the request's own host.
 fn concerns_route(warning: &Warning, entry: Option<&Entry>) -> bool {
     let Some(Entry { route, .. }) = entry else {
         return matches!(warning.effect, Effect::Dropped | Effect::InstanceLeftOut)
@@ -429,7 +431,3 @@ fn concerns_route(warning: &Warning, entry: Option<&Entry>) -> bool {
             .backends()
             .any(|key| key.service == warning.service)
 }
-
-/// An explanation shows at most this many competing routes, and at most this many warnings. The
-/// listing of all routes is not affected by this limit.
-const ROWS_MAX: usize = 20;

@@ -17,9 +17,8 @@ use crate::model::{Condition, Priority, Request, Route, Transport};
 use crate::settings::Listener;
 use crate::table::{Entry, Table};
 
-/// For an HTTPS request, a Traefik router with the option `tls` can take precedence over one
-/// without it, even if its priority is not higher. This text is shown as the reason why the other
-/// route did not get the request.
+/// The reason shown for a route that loses an HTTPS request to a Traefik router with the option
+/// `tls`, even though that router's priority is not higher.
 const TLS_COMES_FIRST: &str = "over HTTPS, a router with tls comes first";
 
 /// A route for the request's host that does not get the request.
@@ -111,13 +110,9 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    // The route `winner` got the request although `loser` ranks higher. The remaining explanation
-    // is an exception for HTTPS requests: a Traefik router with the option `tls` comes before one
-    // without it. So that this exception does not bypass any protection, a route that restricts
-    // access or answers 503 can in turn come before the router with `tls`.
-    //
-    // So `winner` is either a router with `tls` or such a protective route. A router with `tls`
-    // never accepts plain HTTP, which tells the two apart.
+    // Over HTTPS, a Traefik router with `tls` overtakes one without it. So that this bypasses no
+    // protection, a closed or protected route can in turn overtake that router. A router with `tls`
+    // never accepts plain HTTP, which tells these two kinds of winner apart.
     let is_tls = false;
     let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
     if winner_accepts_plain_text {
@@ -126,10 +121,10 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     TLS_COMES_FIRST.to_owned()
 }
 
-/// `winner` is the route that got a request, and `loser` is another route for the same host. True
-/// if `loser` would normally have come first: it ranks higher, and is of the same kind (TCP or
-/// HTTP). It may have been passed over because it has no healthy instance, for example.
+/// True if `winner` got the request although `loser` ranks higher and is of the same kind (TCP or
+/// HTTP).
 fn has_overtaken(winner: &Entry, loser: &Entry) -> bool {
+    // The smaller rank comes first.
     winner.route.transport.is_tcp() == loser.route.transport.is_tcp()
         && loser.rank() < winner.rank()
 }
@@ -189,18 +184,15 @@ fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
         }
         (FabioHost { .. }, Traefik(_)) => "a Fabio tag with a whole host name comes first",
         (Traefik(_), FabioPattern { .. }) => "a Traefik router comes first",
-        // This arm covers two cases. In the first, both routes come from Fabio tags, and the host
-        // of `loser` is shorter than that of `winner` or has a wildcard. In the second, both are
-        // TCP routes: `loser` matches every connection, while `winner` matches a particular TLS
-        // server name.
+        // Either both routes are from Fabio tags, and the loser's host is shorter or has a
+        // wildcard. Or both are TCP routes, and only the winner names a TLS server name.
         _ => "its host is less specific",
     };
     reason.to_owned()
 }
 
-/// Compares the priorities of two routes. True if both routes come from Fabio tags, and their hosts
-/// are equally specific. That means that the hosts have the same length, and are either both plain
-/// names or both patterns.
+/// True if both priorities come from Fabio tags whose hosts have the same length, and are either
+/// both plain names or both patterns.
 fn are_fabio_hosts_equally_specific(one: Priority, other: Priority) -> bool {
     use Priority::{FabioHost, FabioPattern};
 

@@ -190,6 +190,7 @@ impl Forward {
                 Share::Weight(_) => {}
             }
         }
+        // What the fixed fractions leave over is divided among the instances of `Even` backends.
         let remaining_millionths = u64::from(Share::WHOLE).saturating_sub(fixed_millionths);
         self.splits
             .iter()

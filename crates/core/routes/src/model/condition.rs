@@ -8,6 +8,9 @@ use tribune_balancer_core::matcher::{host, path};
 
 use super::{Pattern, Request, joined};
 
+/// Listings hide the value of a header or query parameter whose name contains one of these words.
+const SECRET_WORDS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// Matches a host name, or a pattern with one `*` (see `host::matches`). For a TCP route, the
@@ -271,6 +274,3 @@ fn hex_byte(high: u8, low: u8) -> Option<u8> {
     let low = char::from(low).to_digit(16)?;
     u8::try_from(high * 16 + low).ok()
 }
-
-/// Listings hide the value of a header or query parameter whose name contains one of these words.
-const SECRET_WORDS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];

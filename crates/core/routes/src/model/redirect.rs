@@ -86,45 +86,14 @@ impl Redirect {
             is_tls: request.is_secure(),
             ..*request
         };
-        let location = match &self.target {
-            RedirectTarget::Https { .. } if request.is_tls => return None,
-            RedirectTarget::Https { port } => {
-                let is_https = true;
-                url_with_port(request, is_https, Some(*port))
-            }
-            RedirectTarget::Scheme { is_https, port } => {
-                let is_same_port = port.unwrap_or(default_port(*is_https)) == port_of(request);
-                if *is_https == request.is_tls && is_same_port {
-                    return None;
-                }
-                url_with_port(request, *is_https, *port)
-            }
-            RedirectTarget::Regex {
-                pattern,
-                replacement,
-            } => match pattern.replace(&own_url(request), replacement) {
-                Ok(Some(location)) => location,
-                Ok(None) => return None,
-                Err(TooLong) => return Some(Redirection::TOO_LONG),
-            },
-            RedirectTarget::Template(template) => {
-                // Limit the size of the expanded template. Every `$host` in it is replaced with the
-                // request's host, so a template with many of them could produce a huge URL. `$path`
-                // needs no such check, because only its first occurrence is replaced.
-                let host_bytes = template.matches("$host").count() * request.host.len();
-                if host_bytes > REPLACED_BYTES_MAX {
-                    return Some(Redirection::TOO_LONG);
-                }
-                if request.host.is_empty() && template.contains("$host") {
-                    return Some(Redirection::NO_HOST);
-                }
-                expand(template, request)
-            }
+        let location = match self.target.location(request) {
+            Ok(Some(location)) => location,
+            Ok(None) => return None,
+            Err(refusal) => return Some(refusal),
         };
 
-        // A redirect's `Location` may be built from the request's URL. If the request names no
-        // host, the result can be an absolute URL without a valid host. Refuse the request rather
-        // than send such a redirect.
+        // If the request names no host, a location built from its URL can be absolute but lack a
+        // valid host. Refuse the request rather than send such a redirect.
         let has_scheme = location.starts_with("http://") || location.starts_with("https://");
         if request.host.is_empty() && has_scheme && !Url::split(&location).has_valid_host() {
             return Some(Redirection::NO_HOST);
@@ -139,6 +108,45 @@ impl Redirect {
                 byte.is_ascii_graphic()
             }),
         })
+    }
+}
+
+impl RedirectTarget {
+    /// Returns the unescaped URL to redirect to, or `None` if the redirect does not apply to the
+    /// request. The error is the response that refuses the request.
+    fn location(&self, request: &Request<'_>) -> Result<Option<String>, Redirection> {
+        match self {
+            RedirectTarget::Https { .. } if request.is_tls => Ok(None),
+            RedirectTarget::Https { port } => {
+                let is_https = true;
+                Ok(Some(url_with_port(request, is_https, Some(*port))))
+            }
+            RedirectTarget::Scheme { is_https, port } => {
+                let is_same_port = port.unwrap_or(default_port(*is_https)) == port_of(request);
+                if *is_https == request.is_tls && is_same_port {
+                    return Ok(None);
+                }
+                Ok(Some(url_with_port(request, *is_https, *port)))
+            }
+            RedirectTarget::Regex {
+                pattern,
+                replacement,
+            } => pattern
+                .replace(&own_url(request), replacement)
+                .map_err(|TooLong| Redirection::TOO_LONG),
+            RedirectTarget::Template(template) => {
+                // A template with many `$host` could expand to a huge URL. `$path` needs no such
+                // limit, because only its first occurrence is replaced.
+                let host_bytes = template.matches("$host").count() * request.host.len();
+                if host_bytes > REPLACED_BYTES_MAX {
+                    return Err(Redirection::TOO_LONG);
+                }
+                if request.host.is_empty() && template.contains("$host") {
+                    return Err(Redirection::NO_HOST);
+                }
+                Ok(Some(expand(template, request)))
+            }
+        }
     }
 }
 

@@ -85,9 +85,8 @@ pub struct TlsNeeds {
     pub wants_acme: bool,
     /// Additional host names that need a certificate, besides the hosts in the route's condition.
     pub domains: Vec<String>,
-    /// The setting `allowed_hosts` can narrow a route, for example from all hosts to a list of
-    /// permitted names. These are the host names that were added to the route's condition in that
-    /// way. The route's own tags do not name them.
+    /// The host names that the setting `allowed_hosts` has added to the route's condition to narrow
+    /// it, for example from all hosts to the permitted ones. The route's own tags do not name them.
     pub implied_hosts: Vec<String>,
 }
 
@@ -113,10 +112,9 @@ impl Route {
         };
         let is_template = matches!(redirect.target, RedirectTarget::Template(_));
         let is_rewrite = |step: &Step| matches!(step, Step::Rewrite(_));
-        // Check whether this route would redirect the client to the URL that it has just requested.
-        // `redirect.apply` returns `None` in that case. It needs the path after the route's
-        // rewrites, though, and `request` has the original path. So skip the check for a route with
-        // rewrites.
+        // `redirect.apply` returns `None` for a redirect to the request's own URL. It needs the
+        // rewritten path, but `request` has the original one, so a route with rewrites is not
+        // checked.
         is_template && !self.steps.iter().any(is_rewrite) && redirect.apply(request).is_none()
     }
 

@@ -138,7 +138,7 @@ pub enum AuthServer {
 pub struct Secret(String);
 
 impl Step {
-    /// True if this middleware can refuse some clients or requests, as authentication and rate
+    /// True if this step can refuse some clients or requests, as authentication and rate
     /// limits do.
     pub fn protects(&self) -> bool {
         !matches!(
@@ -160,7 +160,7 @@ impl Step {
         }
     }
 
-    /// True if this middleware is an IP allow list or deny list that refuses the address `hop`.
+    /// True if this step is an IP allow list or deny list that refuses the address `hop`.
     /// Routes from Fabio tags apply their lists to every address that a request has come through,
     /// as Fabio does.
     ///
@@ -197,7 +197,7 @@ impl Step {
         }
     }
 
-    /// True if this processing step also works on raw TCP connections. Only IP allow lists, IP deny
+    /// True if this step also works on raw TCP connections. Only IP allow lists, IP deny
     /// lists and limits on concurrency do.
     pub fn fits_tcp(&self) -> bool {
         matches!(

@@ -3,6 +3,7 @@
 //! all services. With `"*" = ["*.example.org"]` and `shop = ["pay.example.org"]`, any service may
 //! use `a.example.org`, but `pay.example.org` is reserved for `shop`.
 
+use serde_json::Value;
 use tribune_balancer_core::matcher::host;
 use tribune_sorted::SortedMap;
 
@@ -46,19 +47,15 @@ impl AllowedHosts {
         if any_covers(service_patterns, pattern) {
             return Claim::Whole;
         }
-        // `self.shared` lists the hosts that any service may use, except for those in
-        // `self.reserved`, which belong to particular services. So `service` may use the whole
-        // pattern if it lies within `shared` and matches no host in `reserved`.
+        // The hosts that are open to all services exclude those reserved for a particular one.
         if any_covers(&self.shared, pattern) && !any_overlaps(&self.reserved, pattern) {
             return Claim::Whole;
         }
         if any_overlaps(service_patterns, pattern) {
             return Claim::Part;
         }
-        // `service` wants to declare routes for the hosts that match `pattern`, but none of them is
-        // listed for it by name. It may still use those that are open to all services
-        // (`self.shared`). Nothing is left for it if the whole pattern is set aside for another
-        // service (`self.reserved`).
+        // The service may use the matching hosts that are open to all services, unless the whole
+        // pattern is reserved for another service.
         if any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern) {
             return Claim::Part;
         }
@@ -141,13 +138,7 @@ impl AllowedHosts {
 fn read_patterns(
     top: &mut Block<'_>,
 ) -> Result<Option<SortedMap<String, Vec<String>>>, SettingsError> {
-    // The setting is either a block with host patterns for each service, or just a list of patterns
-    // for all services. Detect the list by testing whether its first element is a string. A single
-    // string also counts as a list: `get(0)` returns `None` for it, so the value itself is tested.
-    // An empty array counts as an absent setting.
-    let is_list = top
-        .value(KEY)
-        .is_some_and(|value| value.get(0).unwrap_or(value).is_string());
+    let is_list = top.value(KEY).is_some_and(is_pattern_list);
     let mut by_service = SortedMap::<String, Vec<String>>::new();
     if is_list {
         by_service.insert("*".to_owned(), top.list(KEY)?);
@@ -164,6 +155,13 @@ fn read_patterns(
         patterns.extend(block.list::<String>(service)?);
     }
     Ok(Some(by_service))
+}
+
+/// True if the setting `allowed_hosts` is a single pattern or a non-empty list of patterns, rather
+/// than a block with patterns for each service.
+fn is_pattern_list(value: &Value) -> bool {
+    let first_item = value.get(0).unwrap_or(value);
+    first_item.is_string()
 }
 
 /// True for `*`, and for a host name with or without a leading `*.`.

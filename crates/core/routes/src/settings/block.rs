@@ -1,6 +1,10 @@
-//! Reads typed values from a block of HCL or JSON, and reports the full key of each mistake.
+//! Reads typed values from a block of HCL or JSON, and reports the full key of each mistake. A
+//! caller reads each key that it knows from a `Block`, and then calls `finish` to refuse all
+//! others.
+//!
 //! Because of how HCL is converted to JSON, a block may arrive as a list of objects, and a single
 //! value is accepted in place of a list.
+//!
 //! Invariant: an error repeats no value that may be secret.
 
 use std::collections::BTreeSet;
@@ -192,15 +196,11 @@ impl<'a> Block<'a> {
         else {
             return Ok(());
         };
-        Err(
-            match nearest(key, self.requested_keys.iter().copied()).first() {
-                Some(similar) => self.error(key, format!("is unknown; did you mean {similar}?")),
-                None => self.error(
-                    key,
-                    format!("is unknown; use {}", joined(&self.requested_keys, ", ")),
-                ),
-            },
-        )
+        let reason = match nearest(key, self.requested_keys.iter().copied()).first() {
+            Some(similar) => format!("is unknown; did you mean {similar}?"),
+            None => format!("is unknown; use {}", joined(&self.requested_keys, ", ")),
+        };
+        Err(self.error(key, reason))
     }
 
     /// Builds the error for a required key that is missing from this configuration block. The user

@@ -1,9 +1,12 @@
 //! Reads the advanced settings of a `load_balancer` configuration block: routes, extra listeners,
-//! certificates and logs. A load balancer that uses any of them is called a front door. These
-//! settings are split off from the block, and the basic load balancer reads the rest.
+//! certificates and logs. A load balancer that uses any of them is called a front door.
 //!
-//! Invariant: a block that uses none of these settings reaches the balancer as it was written,
-//! except that their keys are removed if they are present but empty.
+//! `Settings::split` takes the advanced settings (`KEYS`) out of the block. The remaining, basic
+//! settings go to `LoadBalancer::parse`. The key `routes` can be either: it is advanced if the load
+//! balancer is a front door.
+//!
+//! Invariant: a block without advanced settings reaches the balancer as it was written, except that
+//! their keys are removed if they are present but empty.
 
 mod allowed_hosts;
 mod block;
@@ -28,6 +31,47 @@ pub use self::certificates::{
 pub use self::listeners::Listener;
 pub use self::observation::{AccessLogSettings, LogFormat, TracingSettings};
 use crate::model::{Redirect, RedirectStatus, RedirectTarget, Route, Step};
+
+/// The keys of the advanced settings in a `load_balancer` configuration block. They are removed
+/// from the block before `LoadBalancer::parse` reads the basic settings.
+pub const KEYS: &[&str] = &[
+    "access_log",
+    "acme",
+    "allowed_auth_urls",
+    "allowed_hosts",
+    "allowed_user_files",
+    "certificate_dir",
+    "certificates",
+    "client_ca_file",
+    "client_certificates",
+    "fabio_prefix",
+    "listen_https",
+    "listeners",
+    "mesh_service",
+    "middlewares",
+    "proxy_protocol_from",
+    "public_https_port",
+    "redirect_to_https",
+    "request_id",
+    "routes_from_tags",
+    "tracing",
+    "traefik_default_rule",
+    "traefik_enable_by_default",
+    "traefik_prefix",
+    "traefik_shared_from",
+];
+
+/// The keys that have an effect only with `routes_from_tags = true`.
+const TAG_KEYS: [&str; 8] = [
+    "allowed_auth_urls",
+    "allowed_hosts",
+    "allowed_user_files",
+    "fabio_prefix",
+    "traefik_default_rule",
+    "traefik_enable_by_default",
+    "traefik_prefix",
+    "traefik_shared_from",
+];
 
 /// The advanced settings of one load balancer.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -75,27 +119,19 @@ pub struct TagSettings {
     pub allowed_hosts: Option<AllowedHosts>,
     /// The files with users and passwords that tags may name for authentication.
     pub allowed_user_files: Vec<String>,
-    /// A service's Traefik tags can ask the load balancer to have each request approved by an
-    /// authentication server (forward authentication). These are the URLs that the tags may give
-    /// for that server. Each entry also allows all paths below its own.
+    /// The URLs that a service's Traefik tags may give for the server that approves each request
+    /// (forward authentication). Each entry also allows all paths below its own.
     pub allowed_auth_urls: Vec<String>,
 }
 
-/// A `load_balancer` configuration block, split in two: the advanced settings that this crate reads
-/// (such as routes from tags and certificates), and the basic ones that `LoadBalancer::parse`
-/// reads.
+/// A `load_balancer` configuration block, split into its advanced and its basic settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SplitBlock {
     /// The load balancer's advanced settings, such as routes from tags and certificates. `None` if
     /// the configuration block uses none of them.
     pub front_door: Option<Settings>,
-    /// The remainder of the `load_balancer` block, without the settings that this crate reads (such
-    /// as `routes_from_tags` or `acme`). It is passed to `LoadBalancer::parse`, which reads the
-    /// basic settings.
-    ///
-    /// If the block uses any of this crate's settings, this crate reads `routes` too, and the user
-    /// may omit `listen` and `service`. `LoadBalancer::parse` requires both, so they default to the
-    /// first listener's address and to the placeholder `NO_SERVICE`.
+    /// The basic settings of the `load_balancer` block, for `LoadBalancer::parse`. For a block with
+    /// advanced settings, a missing `listen` or `service` has been filled in.
     pub rest: Value,
 }
 
@@ -105,14 +141,13 @@ pub struct SplitBlock {
 pub const NO_SERVICE: &str = "front-door";
 
 impl Settings {
-    /// True if a `load_balancer` configuration block uses any of the advanced settings that this
-    /// crate implements, such as `routes_from_tags` or `acme`. Empty values do not count.
+    /// True if a `load_balancer` configuration block uses any advanced setting, such as
+    /// `routes_from_tags` or `acme`. Empty values do not count.
     pub fn is_used_by(block: &Value) -> bool {
         let has_front_door_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
-            // `routes` may be written as a single object instead of a list of objects. Only this
-            // crate can read that form, and the basic parser, `LoadBalancer::parse`, cannot. So
-            // that form counts as using this crate's settings.
+            // `routes` counts as an advanced setting if it is a single object instead of a list,
+            // because `LoadBalancer::parse` cannot read that form.
             other => other.is_some_and(Value::is_object),
         };
         has_front_door_routes
@@ -154,20 +189,7 @@ impl Settings {
         }
 
         let settings = Settings::read(&mut Block::top(members))?;
-        // This crate reads only the advanced settings of a load balancer. The basic ones, in
-        // `rest`, go to `LoadBalancer::parse`, which requires `listen` and `service`. With advanced
-        // settings, the user may omit those two keys. So default `listen` to the first listener's
-        // address, and `service` to a placeholder that never gets any requests.
-        let first_address = settings
-            .listeners
-            .first()
-            .map(|listener| listener.address.to_string());
-        if !rest.get("listen").is_some_and(block::is_set) {
-            rest.insert("listen".to_owned(), first_address.into());
-        }
-        if !rest.get("service").is_some_and(block::is_set) {
-            rest.insert("service".to_owned(), NO_SERVICE.into());
-        }
+        fill_in_required_keys(&mut rest, &settings);
         Ok(SplitBlock {
             front_door: Some(settings),
             rest: rest.into(),
@@ -296,9 +318,23 @@ impl Default for TagSettings {
     }
 }
 
-/// True if an entry of a load balancer's setting `routes` has a key other than `host`, `path` and
-/// `service`. `LoadBalancer::parse` understands only those three. A route with any other key needs
-/// the full routing table that this crate implements, which is called a front door.
+/// Sets `listen` and `service` in the basic settings `rest`, if they are missing. A block with
+/// advanced settings may omit both, but `LoadBalancer::parse` requires them.
+fn fill_in_required_keys(rest: &mut Map<String, Value>, settings: &Settings) {
+    let first_address = settings
+        .listeners
+        .first()
+        .map(|listener| listener.address.to_string());
+    if !rest.get("listen").is_some_and(block::is_set) {
+        rest.insert("listen".to_owned(), first_address.into());
+    }
+    if !rest.get("service").is_some_and(block::is_set) {
+        rest.insert("service".to_owned(), NO_SERVICE.into());
+    }
+}
+
+/// True if an entry of the setting `routes` has a key other than `host`, `path` and `service`,
+/// which are all that `LoadBalancer::parse` understands.
 fn needs_front_door(route: &Value) -> bool {
     let is_plain_key = |key: &String| matches!(key.as_str(), "host" | "path" | "service");
     route
@@ -336,44 +372,3 @@ fn is_misspelling(key: &str, known: &str) -> bool {
     let edits_max = (known.len() / 4).min(2);
     edit_distance(key, known) <= edits_max
 }
-
-/// The keys of a `load_balancer` configuration block that this crate reads. They are removed from
-/// the block before `LoadBalancer::parse` reads the basic settings.
-pub const KEYS: &[&str] = &[
-    "access_log",
-    "acme",
-    "allowed_auth_urls",
-    "allowed_hosts",
-    "allowed_user_files",
-    "certificate_dir",
-    "certificates",
-    "client_ca_file",
-    "client_certificates",
-    "fabio_prefix",
-    "listen_https",
-    "listeners",
-    "mesh_service",
-    "middlewares",
-    "proxy_protocol_from",
-    "public_https_port",
-    "redirect_to_https",
-    "request_id",
-    "routes_from_tags",
-    "tracing",
-    "traefik_default_rule",
-    "traefik_enable_by_default",
-    "traefik_prefix",
-    "traefik_shared_from",
-];
-
-/// The keys that have an effect only with `routes_from_tags = true`.
-const TAG_KEYS: [&str; 8] = [
-    "allowed_auth_urls",
-    "allowed_hosts",
-    "allowed_user_files",
-    "fabio_prefix",
-    "traefik_default_rule",
-    "traefik_enable_by_default",
-    "traefik_prefix",
-    "traefik_shared_from",
-];

@@ -3,7 +3,7 @@
 //!
 //! A route has a condition that requests must meet, steps that process them (middlewares), and an
 //! action: forward, redirect or respond. A backend names the instances to forward to, and a subset
-//! narrows them by `tags` and `filter`. `block.error("", ..)` blames a whole block, not one key.
+//! narrows them by `tags` and `filter`.
 
 use serde_json::Value;
 use tribune_balancer_core::matcher::host;
@@ -18,11 +18,57 @@ use crate::model::{
     Split, Step, StickyCookie, Subset, TlsNeeds, Transport, ValueMatch, is_token,
 };
 
+/// Pass this to `Block::error` as the key if a mistake concerns the whole block, and not one key.
+const WHOLE_BLOCK: &str = "";
+
+const TRANSPORTS: [(&str, Transport); 5] = [
+    ("http", Transport::Http),
+    ("https", Transport::Https),
+    ("tcp", Transport::Tcp),
+    ("tls", Transport::TlsTerminated),
+    ("passthrough", Transport::TlsPassthrough),
+];
+
+const INSTANCE_PROTOCOLS: [(&str, InstanceProtocol); 3] = [
+    ("http", InstanceProtocol::Http),
+    ("h2c", InstanceProtocol::H2c),
+    ("https", InstanceProtocol::Https),
+];
+
+/// The keys of a route that apply only to HTTP, and are refused in a TCP route. Middleware keys,
+/// such as `rate_limit`, are not listed here: `Step::fits_tcp` checks those.
+const HTTP_KEYS: [&str; 10] = [
+    "exact_path",
+    "headers",
+    "host_header",
+    "methods",
+    "path",
+    "path_regex",
+    "query",
+    "redirect",
+    "respond",
+    "sticky_cookie",
+];
+
+/// The keys of a route that have an effect only if the route forwards to a service.
+const FORWARD_KEYS: [&str; 9] = [
+    "filter",
+    "host_header",
+    "instance_protocol",
+    "instance_skip_verify",
+    "mesh",
+    "port",
+    "proxy_protocol",
+    "sticky_cookie",
+    "tags",
+];
+
 /// Reads routes, using the other settings that a route can refer to.
 struct RouteReader<'a> {
     settings: &'a Settings,
     https_port: Option<u16>,
     /// The backend from the top-level `service`, `tags` and `filter` of the `load_balancer` block.
+    /// Its service name is empty if the block has no `service`.
     fallback: BackendKey,
 }
 
@@ -40,9 +86,8 @@ pub(super) fn read(
         subset: subset(top)?,
         ..BackendKey::default()
     };
-    // The settings `tags` and `filter` at the top level of the `load_balancer` block select among
-    // the instances of its `service`. If `service` is missing, they have no effect, which is
-    // probably a mistake in the configuration.
+    // The top-level `tags` and `filter` select among the instances of `service`. Without that
+    // setting they have no effect, which is probably a mistake.
     let has_unused_subset = fallback.service.is_empty() && fallback.subset != Subset::All;
     if has_unused_subset && settings.routes_from_tags {
         let reason = "and filter do not select the services with routing tags; use allowed_hosts";
@@ -121,7 +166,7 @@ impl RouteReader<'_> {
         let action = self.action(&mut block)?;
         // An unknown key is reported before a missing action. `finish` consumes the block, so the
         // error about the action has to be built in advance.
-        let no_action = block.error("", "needs service, split, redirect or respond");
+        let no_action = block.error(WHOLE_BLOCK, "needs service, split, redirect or respond");
         block.finish()?;
         Ok(Route {
             origin: Origin::Settings { position },
@@ -153,7 +198,10 @@ impl RouteReader<'_> {
         if transport.is_tcp()
             && let Some(step) = steps.iter().find(|step| !step.fits_tcp())
         {
-            return Err(block.error("", format!("is a TCP route, which cannot do this: {step}")));
+            return Err(block.error(
+                WHOLE_BLOCK,
+                format!("is a TCP route, which cannot do this: {step}"),
+            ));
         }
         Ok(steps)
     }
@@ -180,7 +228,7 @@ impl RouteReader<'_> {
             .iter()
             .any(|listener| listener.carries(transport));
         if !has_suitable_listener {
-            return Err(block.error("", format!("needs a listener for {transport}")));
+            return Err(block.error(WHOLE_BLOCK, format!("needs a listener for {transport}")));
         }
         names.order();
         names.dedup();
@@ -251,7 +299,7 @@ impl RouteReader<'_> {
             actions.push(action);
         }
         if actions.len() > 1 {
-            return Err(block.error("", "can only forward, or redirect, or respond"));
+            return Err(block.error(WHOLE_BLOCK, "can only forward, or redirect, or respond"));
         }
 
         let Some(action) = actions.pop() else {
@@ -286,7 +334,7 @@ impl RouteReader<'_> {
             subset,
             port: block.optional("port")?.or(inherited.port),
             protocol: block
-                .choice("instance_protocol", &PROTOCOLS)?
+                .choice("instance_protocol", &INSTANCE_PROTOCOLS)?
                 .unwrap_or(inherited.protocol),
             skips_verify: block
                 .optional("instance_skip_verify")?
@@ -319,12 +367,9 @@ impl RouteReader<'_> {
         if may_inherit && inherited.subset != Subset::All {
             return inherited.subset.clone();
         }
-        // The backend has no `tags` or `filter` of its own or from its route. Use those from the
-        // top level of the load balancer's configuration (`self.fallback`), if the top level names
-        // the same service as the backend, or names `*` for every service.
-        //
-        // `service` is empty if a route leaves it to its `split` blocks to name services. There is
-        // nothing to select then, because this function is called again for each of those blocks.
+        // The top-level `tags` and `filter` apply if the top-level `service` is the backend's
+        // service, or `*`. A route that names no service takes none, because each of its `split`
+        // blocks is checked separately.
         let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
         if !service.is_empty() && matches_fallback {
             return self.fallback.subset.clone();
@@ -510,45 +555,3 @@ fn is_valid_cookie(cookie: &StickyCookie) -> bool {
         .flat_map(|text| text.bytes());
     is_token(&cookie.name) && attribute_bytes.all(|byte| byte.is_ascii_graphic() && byte != b';')
 }
-
-const TRANSPORTS: [(&str, Transport); 5] = [
-    ("http", Transport::Http),
-    ("https", Transport::Https),
-    ("tcp", Transport::Tcp),
-    ("tls", Transport::TlsTerminated),
-    ("passthrough", Transport::TlsPassthrough),
-];
-
-const PROTOCOLS: [(&str, InstanceProtocol); 3] = [
-    ("http", InstanceProtocol::Http),
-    ("h2c", InstanceProtocol::H2c),
-    ("https", InstanceProtocol::Https),
-];
-
-/// The keys of a route that apply only to HTTP, and are refused in a TCP route. Middleware keys,
-/// such as `rate_limit`, are not listed here: `Step::fits_tcp` checks those.
-const HTTP_KEYS: [&str; 10] = [
-    "exact_path",
-    "headers",
-    "host_header",
-    "methods",
-    "path",
-    "path_regex",
-    "query",
-    "redirect",
-    "respond",
-    "sticky_cookie",
-];
-
-/// The keys of a route that have an effect only if the route forwards to a service.
-const FORWARD_KEYS: [&str; 9] = [
-    "filter",
-    "host_header",
-    "instance_protocol",
-    "instance_skip_verify",
-    "mesh",
-    "port",
-    "proxy_protocol",
-    "sticky_cookie",
-    "tags",
-];

@@ -13,17 +13,15 @@ use crate::model::{
     LimitKey, RateLimit, Redirect, RedirectStatus, RedirectTarget, Rewrite, Step, User, is_token,
 };
 
-/// `Block::error` takes the key of the setting that is wrong, to name it in the message. Pass this
-/// value as the key if the mistake concerns the whole configuration block, and no single setting in
-/// it.
+/// Pass this to `Block::error` as the key if a mistake concerns the whole configuration block, and
+/// no single setting in it.
 const WHOLE_BLOCK: &str = "";
 
 /// The name of a header, in lower case.
 struct HeaderName(String);
 
-/// Reads the configuration block `middlewares`, in which the operator defines middlewares that
-/// routes can refer to by name. Returns a map from each name to the things that the middleware does
-/// to a request, such as checking a password or rewriting the path.
+/// Reads the configuration block `middlewares`, and returns the steps of each middleware by its
+/// name. A middleware is a list of steps that routes can refer to.
 pub(super) fn read_named(
     top: &mut Block<'_>,
     https_port: Option<u16>,
@@ -43,8 +41,7 @@ pub(super) fn read_named(
     Ok(named)
 }
 
-/// Reads the middlewares that a configuration block sets up, such as allow lists, limits and
-/// rewrites.
+/// Reads the steps that a configuration block sets up, such as allow lists, limits and rewrites.
 ///
 /// `path` is the value of the route's key `path`, which `strip_prefix` and `replace_prefix` refer
 /// to. It is `None` for a named middleware or a route without that key.

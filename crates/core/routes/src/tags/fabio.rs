@@ -35,17 +35,16 @@ struct RouteOptions {
     /// True for `proto=tcp` or `proto=tcp+sni`.
     has_tcp_proto: bool,
     backend: BackendKey,
-    /// The route's IP allow and deny lists, which are checked before the authentication in `auth`.
-    /// This also holds a `Part::Closed` marker for each invalid option that may have been meant to
-    /// restrict access. Any such marker makes the route answer all requests with 503.
-    parts: Vec<Part>,
+    /// The route's IP allow and deny lists, and a `Part::Closed` for each invalid option that may
+    /// have been meant to restrict access. They are checked before the authentication in `auth`.
+    access_checks: Vec<Part>,
     auth: Vec<Part>,
     strip: Option<String>,
     prepend: Option<String>,
     weight_millionths: Option<u32>,
     /// An invalid redirect is kept as an error, which drops the route when it is built.
     redirect: Option<Result<Redirect, Problem>>,
-    /// The names of the options that only an HTTP route can have.
+    /// The names of those options in the tag that only an HTTP route can have.
     http_only: Vec<String>,
 }
 
@@ -90,15 +89,16 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
     }
     let mut options = RouteOptions::default();
     if tag.len() > ROUTING_TAG_BYTES_MAX {
-        // The tag is too long, so its options are not parsed. One of them might restrict access,
-        // such as `auth` or `allow`. So make the route answer 503 instead of serving it without
-        // that restriction.
-        options.parts.push(Part::Closed(too_long()));
+        // The options of an overlong tag are not parsed, but one of them might restrict access. So
+        // close the route instead of serving it without that restriction.
+        options.access_checks.push(Part::Closed(too_long()));
     } else {
         for word in words {
             match options.add(word) {
                 Ok(()) => {}
-                Err(problem) if may_protect(word) => options.parts.push(Part::Closed(problem)),
+                Err(problem) if may_protect(word) => {
+                    options.access_checks.push(Part::Closed(problem))
+                }
                 Err(problem) => reader.warn(&subject, problem, Effect::Served),
             }
         }
@@ -119,18 +119,11 @@ fn build_route(
     mut options: RouteOptions,
 ) -> Result<DeclaredRoute, Problem> {
     if raw_source.len() > ROUTING_TAG_BYTES_MAX {
-        // If a tag is longer than `ROUTING_TAG_BYTES_MAX`, its options are not parsed. One of them
-        // might restrict access, so the tag normally becomes a route that answers 503. But here the
-        // tag's host and path (`raw_source`) alone exceed the limit. It is then unknown which
-        // requests that route should match, so no route is created.
+        // With an overlong host and path, it is unknown which requests the route should match. So
+        // drop the route instead of closing it.
         return Err(too_long());
     }
-    let expanded_source = match reader.settings.datacenter.as_str() {
-        "" => raw_source.to_owned(),
-        datacenter => raw_source
-            .replace("${DC}", datacenter)
-            .replace("$DC", datacenter),
-    };
+    let expanded_source = with_datacenter(raw_source, &reader.settings.datacenter);
     let source = Source::parse(&expanded_source).map_err(|reason| invalid(subject, reason))?;
     let is_only_port = source.host.is_empty() && source.path.is_empty();
     let is_tcp = options.has_tcp_proto || is_only_port;
@@ -164,6 +157,16 @@ fn build_route(
         parts,
         target: Target::Action(action),
     })
+}
+
+/// Replaces `$DC` and `${DC}` in a tag's source with `datacenter`, unless that is empty.
+fn with_datacenter(raw_source: &str, datacenter: &str) -> String {
+    if datacenter.is_empty() {
+        return raw_source.to_owned();
+    }
+    raw_source
+        .replace("${DC}", datacenter)
+        .replace("$DC", datacenter)
 }
 
 impl<'a> Source<'a> {
@@ -231,10 +234,10 @@ impl RouteOptions {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         match name {
             "allow" => self
-                .parts
+                .access_checks
                 .push(Part::Step(Step::Allow(parse_networks(name, value)?))),
             "deny" => self
-                .parts
+                .access_checks
                 .push(Part::Step(Step::Deny(parse_networks(name, value)?))),
             "auth" => self
                 .auth
@@ -288,7 +291,7 @@ impl RouteOptions {
                     "a TCP route cannot have it, so remove it or proto=tcp",
                 );
                 match name.as_str() {
-                    "auth" | "redirect" => self.parts.insert(0, Part::Closed(problem)),
+                    "auth" | "redirect" => self.access_checks.insert(0, Part::Closed(problem)),
                     _ => reader.warn(subject, problem, Effect::Served),
                 }
             }
@@ -299,11 +302,10 @@ impl RouteOptions {
         }
     }
 
-    /// Converts the options of a Fabio tag into two things: the steps that the route applies to a
-    /// request, such as authentication, and the route's final action, such as forwarding.
+    /// Converts the options of a Fabio tag into the route's steps (`Part`s) and its action.
     ///
-    /// For a TCP route, the options that work only with HTTP, such as `strip`, are ignored.
-    /// `check_against_transport` has already reported those options to the operator.
+    /// A TCP route ignores the options that work only with HTTP, such as `strip`.
+    /// `check_against_transport` has already reported them.
     fn into_parts_and_action(
         self,
         service: &str,
@@ -311,7 +313,7 @@ impl RouteOptions {
         is_tcp: bool,
     ) -> Result<(Vec<Part>, Action), Problem> {
         let RouteOptions {
-            mut parts,
+            access_checks: mut parts,
             mut backend,
             weight_millionths,
             ..
@@ -333,16 +335,8 @@ impl RouteOptions {
             }
         }
 
-        // Instances that declare the same backend name are grouped into one backend, which has a
-        // single weight and a single list of rewrites. So put the weight and the rewrites in the
-        // name, to keep instances with different values apart.
-        let mut name = vec![source.to_owned()];
-        if let Some(weight) = weight_millionths {
-            name.push(format!("weight {weight}"));
-        }
-        name.extend(rewrites.iter().map(Rewrite::to_string));
         backend.service = service.to_owned();
-        backend.subset = Subset::Declared(name.join(", "));
+        backend.subset = Subset::Declared(backend_name(source, weight_millionths, &rewrites));
         let share = weight_millionths.map_or(Share::Even, Share::EachInstance);
         let splits = vec![Split {
             backend,
@@ -357,6 +351,18 @@ impl RouteOptions {
             }),
         ))
     }
+}
+
+/// Returns the name of the backend that a Fabio tag declares. Instances with the same name are
+/// grouped into one backend, which has a single weight and a single list of rewrites. So the name
+/// includes both, to keep instances with different values apart.
+fn backend_name(source: &str, weight_millionths: Option<u32>, rewrites: &[Rewrite]) -> String {
+    let mut name = vec![source.to_owned()];
+    if let Some(weight) = weight_millionths {
+        name.push(format!("weight {weight}"));
+    }
+    name.extend(rewrites.iter().map(Rewrite::to_string));
+    name.join(", ")
 }
 
 fn expected(option: &str, what: &str) -> Problem {

@@ -2,9 +2,11 @@
 //! in a `Hello` message, and the leader brings the members in line with those messages, one log
 //! entry at a time. So a lost message or a new leader only delays a change.
 //!
-//! A server is recorded twice: by its Raft id in `Members`, and as a `ServerRow` in the replicated
-//! state (the `View`). A "process" is the random id of one run of a server. It tells a restarted
-//! server from a second one that runs on a copy of the same data directory.
+//! `hear` screens messages, `receive` checks and stores a `Hello`, and `tick` acts on those stored.
+//!
+//! A server is recorded twice: by its Raft id in `Members`, and as a row (`ServerRow`) in the
+//! replicated state (the `View`). A "process" is the random id of one run of a server. It tells a
+//! restarted server from a second one that runs on a copy of the same data directory.
 
 use std::time::Duration;
 
@@ -53,10 +55,8 @@ pub(crate) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
         // Always let through a `Hello` that describes its own sender. It is needed to decide
         // whether to accept that sender's other messages.
         MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
-        // By convention, a server asks for a fresh `Hello` (this server's description of itself) by
-        // sending the last one back. It does so to check whether this server still belongs to a
-        // different cluster. Reply even if the sender seems to belong to another cluster, because
-        // that information may be outdated too.
+        // A server asks for a fresh `Hello` by sending this server's last one back. Reply even if
+        // the sender seems to belong to another cluster, because that information may be outdated.
         MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
             if let Some(own_hello) = membership.hello() {
                 outbox.send(
@@ -67,10 +67,8 @@ pub(crate) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
             false
         }
         _ if membership.is_foreign(message.from, log.view(), log.members()) => {
-            // Servers state their cluster in `Hello` messages. The sender's last one placed it
-            // outside this cluster, so drop its message. But either side may have outdated
-            // information about the other. So from time to time, send our current `Hello`, and also
-            // send the sender's last `Hello` back to it, which asks it for a fresh one.
+            // Drop the message of a server from another cluster. Either side's information may be
+            // outdated, so from time to time send our `Hello`, and ask the sender for a fresh one.
             if let Some(hellos) = membership.ignore(message.from, clock.now()) {
                 for hello in hellos {
                     outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
@@ -99,8 +97,7 @@ pub(crate) fn receive(
         return Ok(());
     };
     let id = hello.server.raft_id;
-    let leader = replica.log.consensus.leader();
-    let has_leader = leader != NO_LEADER;
+    let has_leader = replica.log.consensus.leader() != NO_LEADER;
     // `hello` may come directly from the server that it describes, or another server may have
     // passed it on.
     let is_direct = from == id;
@@ -130,12 +127,9 @@ pub(crate) fn receive(
             refuse_other(replica, &hello, refusal, effects);
             return Ok(());
         }
-        // After an outage, an operator can rebuild a cluster from the data of one surviving server.
-        // The `Hello` message describes a server of such a rebuilt cluster, and this server was
-        // left out. Normally this server would stop, because its data is outdated.
-        //
-        // But the servers that were left out have come back and have a leader, so clients may be
-        // using them. Keep running, and refuse the server of the rebuilt cluster.
+        // An operator has rebuilt the cluster without this server, which would normally stop. But
+        // the servers that were left out have a leader again, so clients may be using them. Keep
+        // running, and refuse the server of the rebuilt cluster.
         Comparison::Outdated(_) if has_leader => {
             refuse_other(replica, &hello, Refusal::Divided, effects);
             return Ok(());
@@ -156,29 +150,33 @@ pub(crate) fn receive(
         return Ok(());
     }
 
+    accept_and_pass_on(replica, hello, is_direct, now);
+    Ok(())
+}
+
+/// Stores the `Hello` of a server that has not been refused. It is needed later to connect to that
+/// server and to add it as a Raft member. `is_direct` is true if that server sent it itself.
+fn accept_and_pass_on(replica: &mut ReplicaState, hello: Hello, is_direct: bool, now: Duration) {
+    let id = hello.server.raft_id;
+    let leader = replica.log.consensus.leader();
     let is_recorded_member =
-        stored_row == Some(&hello.server) && replica.log.members().contains(id);
+        replica.log.view().server(id) == Some(&hello.server) && replica.log.members().contains(id);
     // Two server processes can claim the same Raft id, for example if a data directory was copied.
-    // `introduce` decides whether the process that `hello` describes may use the id. If so,
-    // `accept` below stores `hello`, which is needed later to connect to that server and to add it
-    // as a Raft member.
+    // Store the `Hello` only if the process that it describes may use the id.
     let is_accepted = replica
         .membership
         .processes
         .introduce(&hello, is_direct, now);
     if !is_accepted {
-        return Ok(());
+        return;
     }
     replica.membership.accept(hello.clone(), now);
-    // `hello` describes a server that may have to be added to the cluster, or whose record may be
-    // outdated. Only the leader can change the members, so a follower passes `hello` on to the
-    // leader.
+    // Only the leader can add a server or update its row, so a follower passes the `Hello` on.
     if !is_recorded_member && replica.log.follows() && id != leader {
         replica
             .outbox
             .send(leader, MessageBody::Hello(Box::new(hello)));
     }
-    Ok(())
 }
 
 /// Records that this server refuses to let the server that `hello` describes take part in its
@@ -278,30 +276,15 @@ pub(crate) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     let now = replica.clock.now();
     let view = replica.log.view().clone();
     let members = replica.log.members().clone();
-    let own_id = replica.config.id;
     resolve_duplicate_processes(replica, now, effects);
 
     let has_leader = replica.log.consensus.leader() != NO_LEADER;
-    let wanted_cluster = cluster::wanted(replica, &members);
-    if let Some(hello) = replica
-        .membership
-        .tick(now, &view, &members, has_leader, wanted_cluster)
-    {
-        let process = hello.process;
-        let body = MessageBody::Hello(Box::new(hello.clone()));
-        effects.push(Effect::Introduce(ServerMessage {
-            from: own_id,
-            process,
-            to: UNKNOWN_SERVER,
-            body,
-        }));
-    }
+    announce_hello(replica, &view, &members, has_leader, now, effects);
 
     let gossip_tag = cluster::tag(replica, &members);
-    // This server may have started an empty cluster of its own, or be stuck in an attempt to form
-    // one, although the gossip pool contains a working cluster. These two calls check for that. If
-    // it is the case, they return an error that makes this server drop its data and join the
-    // working cluster.
+    // If this server has started an empty cluster, or is stuck forming one, while the gossip pool
+    // contains a working cluster, these calls fail. The server then drops its data and joins that
+    // cluster.
     cluster::give_way(replica, &members, gossip_tag)?;
     cluster::give_up_forming(replica, &members)?;
 
@@ -336,8 +319,35 @@ pub(crate) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
         effects.push(Effect::Members(names));
     }
     no_leader::publish(replica, &members, gossip_tag, obstacle, effects);
-    register(replica, now, effects);
+    register_in_catalog(replica, now, effects);
     Ok(())
+}
+
+/// Brings this server's `Hello` up to date, and emits `Effect::Introduce` if an announcement is
+/// due.
+fn announce_hello(
+    replica: &mut ReplicaState,
+    view: &View,
+    members: &Members,
+    has_leader: bool,
+    now: Duration,
+    effects: &mut Vec<Effect>,
+) {
+    let own_id = replica.config.id;
+    let wanted_cluster = cluster::wanted(replica, members);
+    if let Some(hello) = replica
+        .membership
+        .tick(now, view, members, has_leader, wanted_cluster)
+    {
+        let process = hello.process;
+        let body = MessageBody::Hello(Box::new(hello.clone()));
+        effects.push(Effect::Introduce(ServerMessage {
+            from: own_id,
+            process,
+            to: UNKNOWN_SERVER,
+            body,
+        }));
+    }
 }
 
 /// Regularly sends this server's `Hello` message to the servers that it knows. It does so while it
@@ -362,6 +372,7 @@ fn introduce_to_known_servers(
     let Some(hello) = replica.membership.hello() else {
         return;
     };
+    // A server that is still joining also greets the voters, if it has learned of any.
     let voters: &[u64] = if is_member { &[] } else { &members.voters };
     let recipients = replica
         .membership
@@ -521,10 +532,9 @@ fn propose_member_changes(
     // upgraded.
     autopilot::raise_level(replica, members, &added);
 
-    // The caller writes the returned records of the new servers to the replicated state. Writing
-    // such a record deletes the record of any old server with the same name, address or node id.
-    // That must not happen before Raft removes the old server. So return no records unless Raft has
-    // accepted the membership change.
+    // Return the rows of the new servers only if Raft has accepted the change. Writing such a row
+    // deletes the row of any old server with the same name, address or node id, which must not
+    // happen before Raft removes that server.
     let is_proposed = !changes.is_empty() && replica.log.consensus.propose_members(&changes);
     if is_proposed { added } else { Vec::new() }
 }
@@ -581,15 +591,13 @@ fn judge_newcomer<'a>(
     {
         JoinVerdict::Refuse(Refusal::in_use(running, newcomer))
     } else {
-        // The joining server has the name, address or node id of a member that still seems to be
-        // running. It may be that very member, just restarted without its data. So neither add nor
-        // refuse it yet. If the member stays silent, a later call lets the joining server replace
-        // it.
+        // The newcomer may be the member that it conflicts with, just restarted without its data.
+        // Wait: if that member stays silent, a later call lets the newcomer replace it.
         JoinVerdict::Ignore
     }
 }
 
-/// Returns the server records that need updating, because a member's `Hello` message describes it
+/// Returns the server rows that need updating, because a member's `Hello` message describes it
 /// differently than the replicated state does.
 fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
     let mut rows: Vec<ServerRow> = Vec::new();
@@ -631,11 +639,11 @@ fn report_failures(
         .filter(|row| row.raft_id != replica.config.id);
     for row in others.filter(|row| members.contains(row.raft_id)) {
         let disk = replica.leadership.tasks.pool.disk(row);
-        let reported = &mut replica.leadership.health.bad_disks;
+        let bad_disks = &mut replica.leadership.health.bad_disks;
         if disk == DiskHealth::Good {
-            reported.remove(&row.raft_id);
+            bad_disks.remove(&row.raft_id);
         } else {
-            let is_new = reported.insert(row.raft_id);
+            let is_new = bad_disks.insert(row.raft_id);
             if is_new {
                 effects.push(Effect::Notice(Notice::BadDisk(Box::new(row.clone()), disk)));
             }
@@ -711,7 +719,7 @@ fn is_joining(replica: &ReplicaState, id: u64) -> bool {
 
 /// Registers this follower in the catalog if its registration is missing or outdated. A server that
 /// is leaving or has left the cluster does not register.
-fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
+fn register_in_catalog(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     let is_due = replica
         .membership
         .registered_at

@@ -36,6 +36,7 @@ const REMOVE_AFTER: Duration = Duration::from_secs(60);
 /// Autopilot does not remove a voter if fewer than this number, or fewer than `bootstrap_expect`,
 /// would be left running. The setting `min_quorum` overrides both limits.
 const VOTERS_MIN: usize = 3;
+/// The value of the setting `min_quorum` if the operator has not set it.
 const MIN_QUORUM_UNSET: usize = 0;
 /// A server that has left is listed for this time: 72 hours, as in Consul.
 const LEFT_KEPT_MS: u64 = 72 * 3_600_000;
@@ -105,9 +106,8 @@ fn is_healthy(
     // A follower is always silent between two heartbeats, so that interval is added to the limit.
     let silence_max = settings.last_contact_threshold + replica.clock.heartbeat_interval();
     let meets_contact_threshold = is_own || now.saturating_sub(contact_at) <= silence_max;
-    // An operator can set `last_contact_threshold` so high that a dead server would count as
-    // healthy for a long time. So a healthy server must also pass `is_responsive`, which has a
-    // fixed limit on how long the server may be silent.
+    // Also require `is_responsive`, which has a fixed limit on silence. An operator can set
+    // `last_contact_threshold` so high that a dead server would count as healthy for a long time.
     is_responsive(replica, id, now)
         && meets_contact_threshold
         && replica
@@ -163,9 +163,8 @@ pub(super) fn promotions(
     let mut promotions = Vec::new();
     for id in members.voters.iter().chain(&members.learners) {
         let is_healthy = is_healthy(replica, &settings, *id, now);
-        // Record a member as healthy at once, but as unhealthy only at the periodic check. A single
-        // late message makes a member look unhealthy for a moment. Recording that would restart the
-        // time for which the member has been stable, and so could delay its promotion to voter.
+        // Record a member as healthy at once, but as unhealthy only at the periodic check.
+        // Otherwise a single late message could delay its promotion to voter.
         if is_healthy || is_check_due {
             replica.leadership.health.record(*id, now, is_healthy);
         }
@@ -237,18 +236,10 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     if level(replica) >= LEVEL_MAX || !replica.log.consensus.accepts_entries() {
         return;
     }
-    let expected = replica
-        .membership
-        .hello()
-        .map_or(0, |hello| hello.bootstrap_expect);
-    let server_count = members.voters.len() + members.learners.len() + added.len();
-    // Do not enable a newer data format while a new cluster still waits for an expected server.
-    // That server may run an older version that cannot read the format. The wait is over when the
-    // last of the `bootstrap_expect` servers are being added, or when the leader accepts writes,
-    // which it does only after they have all joined.
-    let has_expected_servers = !added.is_empty() && server_count >= expected as usize;
+    // Do not enable a newer data format while a new cluster still waits for an expected server,
+    // which may be unable to read it. A leader accepts writes only after all of them have joined.
     let accepts_writes = replica.role.is_leader;
-    let knows_all_servers = accepts_writes || has_expected_servers;
+    let knows_all_servers = accepts_writes || completes_expected_servers(replica, members, added);
     let Some(common) = common_level(replica, members, added) else {
         return;
     };
@@ -256,10 +247,8 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         return;
     }
 
-    // The command proposed below upgrades the cluster's data format. The leader may use the new
-    // format for further writes at once, because they come after that command in the log. So record
-    // the new format now, without waiting for the command to be applied. A newly elected server
-    // that does not accept writes yet has no need for that.
+    // Record the new data format without waiting for its command to be applied. Further writes may
+    // use it at once, because they come after that command in the log.
     if accepts_writes {
         replica.leadership.tasks.state.level = common;
     }
@@ -267,28 +256,25 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     leader.propose_own(context, vec![Command::System(SystemCommand::Level(common))]);
 }
 
+/// True if servers are being added, and the cluster then has at least `bootstrap_expect` servers.
+fn completes_expected_servers(
+    replica: &ReplicaState,
+    members: &Members,
+    added: &[ServerRow],
+) -> bool {
+    let expected = replica
+        .membership
+        .hello()
+        .map_or(0, |hello| hello.bootstrap_expect);
+    let server_count = members.voters.len() + members.learners.len() + added.len();
+    !added.is_empty() && server_count >= expected as usize
+}
+
 /// Returns the maintenance commands that are due. They write the cluster's initial settings, forget
 /// servers that left long ago, create the built-in ACL objects, and remove expired tokens.
 pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
-    let mut commands = Vec::new();
+    let mut commands = missing_initial_settings(replica);
     let view = replica.log.view();
-    if level(replica) >= LEVEL_OPERATOR && view.autopilot().is_none() {
-        let settings = replica.config.autopilot.clone();
-        let set = AutopilotSet {
-            settings,
-            cas: ONLY_IF_UNSET,
-        };
-        commands.push(Command::System(SystemCommand::Autopilot(Box::new(set))));
-    }
-    if level(replica) >= LEVEL_GATES && view.feature_gates().is_none() {
-        let gates = replica.config.feature_gates.clone();
-        let set = FeatureGatesSet {
-            gates,
-            source: GateSource::Bootstrap,
-            cas: ONLY_IF_UNSET,
-        };
-        commands.push(Command::System(SystemCommand::FeatureGates(Box::new(set))));
-    }
     let running_ms = view.system().running_ms();
     for departed in view.left_servers() {
         if departed.since_ms + LEFT_KEPT_MS < running_ms {
@@ -316,14 +302,38 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     commands
 }
 
+/// Returns the commands that write the autopilot settings and the feature gates from this server's
+/// configuration, if the state does not have them yet.
+fn missing_initial_settings(replica: &ReplicaState) -> Vec<Command> {
+    let mut commands = Vec::new();
+    let view = replica.log.view();
+    if level(replica) >= LEVEL_OPERATOR && view.autopilot().is_none() {
+        let settings = replica.config.autopilot.clone();
+        let set = AutopilotSet {
+            settings,
+            cas: ONLY_IF_UNSET,
+        };
+        commands.push(Command::System(SystemCommand::Autopilot(Box::new(set))));
+    }
+    if level(replica) >= LEVEL_GATES && view.feature_gates().is_none() {
+        let gates = replica.config.feature_gates.clone();
+        let set = FeatureGatesSet {
+            gates,
+            source: GateSource::Bootstrap,
+            cas: ONLY_IF_UNSET,
+        };
+        commands.push(Command::System(SystemCommand::FeatureGates(Box::new(set))));
+    }
+    commands
+}
+
 /// The newest data format that all members and all `added` servers support. Returns `None` if it is
 /// not yet known what one of the members supports.
 fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) -> Option<Level> {
     let ids = members.voters.iter().chain(&members.learners);
     let member_levels = ids.map(|id| member_level(replica, *id));
     let added_levels = added.iter().map(|row| Some(row.level));
-    // Find the newest data format that every server can read. `None` sorts before every `Some`, so
-    // the minimum is `None` if that is unknown for any member.
+    // `None` sorts before every `Some`, so the minimum is `None` if any member's level is unknown.
     let lowest = member_levels.chain(added_levels).min().flatten()?;
     Some(lowest.min(LEVEL_MAX))
 }
@@ -336,10 +346,9 @@ fn member_level(replica: &ReplicaState, id: u64) -> Option<Level> {
         Some(hello) if hello.server.raft_id == id => &hello.server,
         _ => replica.log.view().server(id)?,
     };
-    // A member announces the newest data format that it supports in its `Hello` message, and the
-    // leader later copies that into the replicated state (`row`). If the member has just been
-    // rolled back to an older version of Tribune, `row` still names a format that the member cannot
-    // read. So return the older of the two formats.
+    // Take the older of the data formats in the member's `Hello` and in its stored `row`. After a
+    // rollback to an older version of Tribune, the row still names a format that the member cannot
+    // read.
     match replica.membership.met.level_of(id) {
         Some(hello_level) => Some(hello_level.min(row.level)),
         None => Some(row.level),
