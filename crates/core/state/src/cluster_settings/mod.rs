@@ -133,22 +133,13 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         SystemCommand::Autopilot(set) => {
             autopilot::set(&mut writer.tables.settings.autopilot, set, writer.index)
         }
-        SystemCommand::Mode(wanted) => {
-            let is_changed = mode::set(&mut writer.tables.settings.mode, *wanted, writer.index);
-            if is_changed && *wanted == Mode::Serving {
-                // The cluster is switching to the mode in which it accepts clients' writes,
-                // typically from read-only standby. Cancel any unfinished restore from a backup. If
-                // the restore finished later, it would overwrite those writes.
-                writer.tables.backup.staged = None;
-            }
-            is_changed
-        }
+        SystemCommand::Mode(wanted) => set_mode(writer, *wanted),
         SystemCommand::FeatureGates(set) => {
             match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
                 // At least one feature gate has changed. The code after the `match` wakes the
                 // blocking queries and reports success.
                 Some(true) => true,
-                // The feature flags already have the requested values, which counts as success.
+                // The feature gates already have the requested values, which counts as success.
                 Some(false) => return Outcome::Flag(true),
                 // The check-and-set condition does not hold.
                 None => return Outcome::Flag(false),
@@ -162,7 +153,18 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
     Outcome::Flag(is_changed)
 }
 
-/// Raises the cluster's format version, and sets up the features that the new version adds.
+/// Switches the cluster between serving and standby. Returns true if the mode has changed.
+fn set_mode(writer: &mut Writer<'_>, wanted: Mode) -> bool {
+    let is_changed = mode::set(&mut writer.tables.settings.mode, wanted, writer.index);
+    if is_changed && wanted == Mode::Serving {
+        // Cancel any unfinished restore from a backup. If the restore finished later, it would
+        // overwrite the writes that the cluster now accepts from clients.
+        writer.tables.backup.staged = None;
+    }
+    is_changed
+}
+
+/// Raises the cluster's level (its data format), and sets up the features that the new level adds.
 fn raise_level(writer: &mut Writer<'_>, level: Level) {
     let system = &mut writer.tables.system;
     let earlier = std::mem::replace(&mut system.level, level);

@@ -53,11 +53,10 @@ pub enum DataFormat {
 }
 
 /// The first byte of every encoded log entry, snapshot record or message. An incompatible future
-/// encoding will use a different value, so that this version of Tribune rejects data that it cannot
+/// encoding will use a different mark, so that this version of Tribune rejects data that it cannot
 /// read.
 ///
-/// This byte is not the number of the `DataFormat`: it is 1 for both `DataFormat::One` and
-/// `DataFormat::Two`.
+/// The mark is not the number of the `DataFormat`: it is 1 for both formats.
 const MARK: u8 = 1;
 
 /// The byte that follows an encoded answer if ACLs have filtered it.
@@ -138,7 +137,7 @@ pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
     }
 }
 
-/// Returns the format byte `MARK` followed by the encoded value, or `None` if that would exceed
+/// Returns the byte `MARK` followed by the encoded value, or `None` if that would exceed
 /// `bytes_max` bytes. The size is computed first, so that the buffer is no larger than necessary.
 fn encode(value: &impl Serialize, bytes_max: usize) -> Option<Bytes> {
     let total_bytes = encoded_bytes(value).checked_add(1)?;
@@ -166,8 +165,8 @@ pub fn decode_answer(bytes: &[u8]) -> Result<Answer, CodecError> {
     }
 }
 
-/// Checks that the first byte names a known data format, and decodes one value from the bytes after
-/// it. No bytes may remain after the value.
+/// Checks the format mark in the first byte, and decodes one value from the bytes after it. No
+/// bytes may remain after the value.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
     match postcard::take_from_bytes(without_mark(bytes)?) {
         Ok((value, [])) => Ok(value),
@@ -175,9 +174,8 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Codec
     }
 }
 
-/// Encodes the operations of a read-only transaction. Unlike other encoded values, the result does
-/// not start with a byte that names the data format. It is always embedded in an encoded query,
-/// which already has that byte.
+/// Encodes the operations of a read-only transaction. The result has no format mark, because it is
+/// embedded in an encoded query, which already has one.
 pub fn encode_ops(ops: &[TxnOp]) -> Vec<u8> {
     append(ops, Vec::new())
 }
@@ -227,9 +225,8 @@ pub(crate) enum Record {
     NodeIndex(NodeName, Index),
     CaRoot(Arc<CaRoot>),
     Coordinate(Arc<CoordinateRow>),
-    /// The random id of one run of an agent, and a record of which sequence numbers that run has
-    /// already used for its writes. An agent may send a write again if it gets no reply, and
-    /// servers use this record to avoid applying the write twice.
+    /// The random id of one run of an agent, and the sequence numbers that this run has used for
+    /// its writes. Servers use them to avoid applying a retried write twice.
     Process(u64, Process),
     /// The saved result of a write, which is returned again if the write is retried. The key is the
     /// id of the agent process that sent the write, and the write's sequence number.
@@ -261,8 +258,7 @@ pub(crate) enum Record {
     CaLedger(Box<CaLedger>),
 }
 
-/// Appends a snapshot record to `out`: first the byte that identifies the data format, then the
-/// encoded record.
+/// Appends the format mark and an encoded snapshot record to `out`.
 pub(crate) fn put_record(record: &Record, out: &mut Vec<u8>) {
     out.push(MARK);
     *out = append(record, std::mem::take(out));
@@ -350,10 +346,10 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     // A snapshot therefore omits these records while they are empty.
     let has_backup_history = tables.backup.history != BackupHistory::default();
     let backup_history = has_backup_history.then_some(&tables.backup.history);
-    let has_acl_writes = tables.acl.index().0 > 0;
+    let has_acl_writes = tables.acl.index() > Index(0);
     let acl_indexes = has_acl_writes.then_some(&tables.acl.indexes);
 
-    let has_prepared_writes = prepared.index.0 > 0;
+    let has_prepared_writes = prepared.index > Index(0);
 
     let staged_restore = tables.backup.staged.iter().flat_map(|staged| {
         let rows = backup::rows(&staged.tables).map(Record::StagedRow);
@@ -476,7 +472,7 @@ fn records_of_mesh(tables: &Tables) -> Vec<Record> {
         .cloned()
         .map(Record::Entry)
         .collect();
-    let has_entry_writes = entries.indexes.all.0 > 0;
+    let has_entry_writes = entries.indexes.all > Index(0);
     if has_entry_writes {
         records.push(Record::EntryIndexes(entries.indexes));
     }

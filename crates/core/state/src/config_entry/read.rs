@@ -15,9 +15,8 @@ use crate::acl::{Access, Denial, Resource, RowFilter};
 use crate::store::Tables;
 use crate::{Body, Index, Permissions, Topic};
 
-/// The maximum number of separate things, such as configuration entries, that one blocking query
-/// watches. Each one takes memory. Above this limit, the query instead wakes on a change of any
-/// configuration entry.
+/// The maximum number of topics, such as single configuration entries, that one blocking query
+/// watches. Each takes memory. Above this limit, the query wakes on a change of any entry.
 pub const TOPICS_MAX: usize = 64;
 /// The kind that selects every entry when entries are listed.
 const ALL_KINDS: &str = "";
@@ -71,9 +70,8 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(
             require_all(Resource::Service, destinations)
         }
         EntryQuery::Intentions { services, .. } => require_all(Resource::Intention, services),
-        // A secondary datacenter sends this query to replicate all configuration entries. That
-        // normally needs the two permissions in the next arm. Accept `acl:write` too, because a
-        // token that has it could grant itself those permissions anyway.
+        // Replicating all entries normally needs the two permissions in the next arm. Accept
+        // `acl:write` too, because a token that has it could grant itself those permissions.
         EntryQuery::Copies if permissions.allows(Resource::Acl.write("")) => Ok(()),
         EntryQuery::Copies => {
             permissions.require(Resource::Operator.write(""))?;
@@ -178,9 +176,8 @@ fn related_topics(entries: &EntryTables, chains: &[String], destinations: &[Stri
     let services = chains.iter().chain(linked_services);
 
     let mut topics = Vec::new();
-    // Watch the configuration entries that decide where each service's traffic goes, such as its
-    // defaults, router and resolver. A change to any of them wakes the same `Topic` for that
-    // service, so it is enough to ask for the `Topic` of one kind, `DEFAULTS`.
+    // A service's defaults, router, resolver and other entries of its discovery chain all share one
+    // `Topic`, so it is enough to ask for the topic of one kind, `DEFAULTS`.
     topics.extend(services.map(|name| entry_topic(kind::DEFAULTS, name)));
     topics.extend(with_wildcard(destinations).map(intentions_topic));
     topics.push(Topic::GlobalEntries);

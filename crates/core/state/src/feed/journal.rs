@@ -22,51 +22,41 @@ use crate::session::RecentDeletions;
 use crate::store::Tables;
 use crate::table::Queue;
 
-/// The size limit for the buffer of recent row changes, counting the old and the new row of each
-/// change. The buffer usually needs less extra memory than this, because it shares many rows with
-/// the current state.
+/// The journal's size limit, counting the old and the new row of each change. The journal usually
+/// needs less extra memory than this, because it shares many rows with the current state.
 pub const JOURNAL_BYTES_MAX: usize = 16 << 20;
 
-/// Recent row changes are stored in pages of at most this many changes. Memory is allocated and
-/// freed by whole pages.
+/// The most row changes in one page of the journal. Memory is allocated and freed by whole pages.
 const PAGE_CHANGES: usize = 256;
-/// Recent row changes are stored in blocks, called pages. A page counts as full once its rows take
-/// this many bytes, even if it holds fewer than `PAGE_CHANGES` changes.
+/// A page of the journal is also full once its rows take this many bytes.
 const PAGE_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedJournal {
     full_pages: Queue<Page>,
-    /// The newest block of row changes. New changes are appended to it until it is full.
+    /// The page to which new row changes are appended until it is full.
     last_page: Page,
     /// The total size of the rows in `full_pages` and `last_page`, in bytes.
     bytes: usize,
     /// Every row change after this index is still stored here. `None` until the first log entry is
     /// applied.
     complete_after: Option<Index>,
-    /// The Raft index at which all subscribers to row changes were last woken and told to continue
-    /// from the current index. That happens when this buffer of changes is cleared, and each time
-    /// half of its capacity has been filled with new changes.
-    ///
-    /// Without these wake-ups, a subscriber whose rows never change would keep asking for the
-    /// changes since a very old index. Once the buffer had dropped that far, it could not tell
-    /// whether the subscriber had missed any, and the subscriber might have to fetch all its rows
-    /// again.
+    /// The index at which the journal last woke all subscribers and moved them to the newest
+    /// position (a *turn*). That happens when it is cleared, and each time half of it has been
+    /// refilled.
     pub turned: Index,
     /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
     /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
     pub reaped: Index,
-    /// The size in bytes of the row changes recorded since all subscribers were last woken. When
-    /// this exceeds half of the journal's capacity, all subscribers are woken and given the current
-    /// index. Otherwise, an idle subscriber would stay at an index older than any change that the
-    /// journal still holds, and might have to fetch all its rows again.
+    /// The size of the row changes recorded since the index `turned`, when all subscribers last
+    /// woke.
     bytes_since_turn: usize,
     /// The KV keys that were recently deleted because the session that held them ended. Clients can
     /// list them with `HistoryQuery::SessionDeletions`, to find out why a key has disappeared.
     pub session_deletions: RecentDeletions,
 }
 
-/// A fixed-size block of consecutive row changes.
+/// A fixed-size run of consecutive row changes.
 ///
 /// Clones of a page share the array `slots`, and each clone reads only the first `len` elements. So
 /// a change can be appended without copying the array, even while older read-only copies of the
@@ -84,12 +74,9 @@ struct Page {
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
         self.set_bit(slot.class);
-        // Append `slot`, which holds one row change, to the array `self.slots`. Clones of this page
-        // share that array, and each of its elements can be set only once. So appending fails if a
-        // clone has already set the next element, or if the array is not allocated yet. In that
-        // case, switch to a private copy of the array and try again. The second attempt always
-        // succeeds.
-        while let Some(refused) = self.try_fill_next(slot) {
+        // If the shared array refuses the change, switch to a private copy of the array. The second
+        // attempt then succeeds.
+        while let Err(refused) = self.try_fill_next(slot) {
             self.copy_to_own_array();
             slot = refused;
         }
@@ -97,15 +84,12 @@ impl Page {
         self.bytes += bytes;
     }
 
-    /// Tries to store `slot` at position `self.len` of the array `self.slots`. Returns `None` on
-    /// success, and gives `slot` back on failure.
-    ///
-    /// This fails if the array is not allocated yet. It also fails if the position is taken, which
-    /// can happen because clones of `self` share the array and may append to it too.
-    fn try_fill_next(&self, slot: Slot) -> Option<Slot> {
+    /// Stores `slot` at position `self.len` of the shared array. Gives `slot` back as the error if
+    /// the array is not allocated yet, or if a clone of this page has already filled that position.
+    fn try_fill_next(&self, slot: Slot) -> Result<(), Slot> {
         match self.slots.get(self.len) {
-            Some(element) => element.set(slot).err(),
-            None => Some(slot),
+            Some(element) => element.set(slot),
+            None => Err(slot),
         }
     }
 
@@ -118,11 +102,8 @@ impl Page {
             .collect();
     }
 
-    /// Returns false if this block of row changes is sure to contain no change to the group of rows
-    /// that `class` names, so that the caller can skip the block.
-    ///
-    /// This shortcut is used only if that group is the instances of one particular service. For any
-    /// other group, the result is true.
+    /// Returns false if this page is sure to contain no change to rows of `class`, and can be
+    /// skipped. Only the instances of one particular service are ruled out in this way.
     fn may_have(&self, class: RowClass) -> bool {
         if !matches!(class, RowClass::Instance { .. }) {
             return true;
@@ -153,16 +134,15 @@ impl Page {
     }
 }
 
-/// A row change, with a small tag that says what kind of row it concerns. The tag lets a subscriber
-/// skip thousands of irrelevant changes without looking at their rows.
+/// A row change with the class of its row, by which a subscriber can skip thousands of irrelevant
+/// changes without looking at their rows.
 #[derive(Clone, Debug)]
 struct Slot {
     class: RowClass,
     change: Change,
 }
 
-/// A small tag that says roughly what kind of row has changed, or what kind a subscriber wants.
-/// Comparing tags is a cheap way to rule out irrelevant changes.
+/// Says roughly what kind of row has changed, or what kind a subscriber wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowClass {
     Key,
@@ -173,9 +153,8 @@ enum RowClass {
     Instance {
         service_hash: u16,
     },
-    /// Matches the instances of every service. A subscription is tagged with this variant if it
-    /// follows all services. A row change is tagged with it if the change moves an instance from
-    /// one service to another, so that the subscribers of both services see the change.
+    /// The instances of every service. This is the class of a subscription to all services, and of
+    /// a change that moves an instance between two services.
     AnyInstance,
     /// A configuration entry or a CA root.
     Mesh,
@@ -209,12 +188,8 @@ impl RowClass {
         }
     }
 
-    /// Each page of recorded changes has a bit set, [`Page::class_bits`], that says which classes
-    /// of row occur in it, so that subscribers can skip irrelevant pages. This returns the array
-    /// index and the mask of the bit for `self`.
-    ///
-    /// Services are spread over elements 1 to 15 of the array by the hash of their name. All other
-    /// classes use element 0.
+    /// Returns the word index and the mask of this class's bit in [`Page::class_bits`]. Services
+    /// are spread over words 1 to 15 by the hash of their name. All other classes use word 0.
     fn bit_position(self) -> (usize, u64) {
         match self {
             RowClass::Instance { service_hash } => {
@@ -254,13 +229,11 @@ impl FeedJournal {
         self.complete_after.get_or_insert(index);
     }
 
-    /// Adds the row changes of a log entry to this buffer of recent changes. `catalogs` holds the
-    /// catalog before and after the entry, if the entry may have changed it.
+    /// Adds the row changes of a log entry to the journal. `catalogs` holds the catalog before and
+    /// after the entry, if the entry may have changed it.
     ///
-    /// Returns true if the caller must wake all subscribers and give them the current index. That
-    /// is needed when the buffer was cleared, and each time half of it has been filled with new
-    /// changes. Otherwise, a subscriber whose rows never change would fall behind the oldest change
-    /// in the buffer, and might have to fetch all its rows again.
+    /// Returns true if the journal has turned: the caller must then wake all subscribers, so that
+    /// idle ones do not fall behind the oldest change and have to fetch all their rows again.
     pub fn record(
         &mut self,
         index: Index,
@@ -276,10 +249,10 @@ impl FeedJournal {
             .into_iter()
             .flat_map(|catalogs| catalog_changes(catalogs, events));
 
-        // Clear the buffer of changes if the log entry has replaced the whole state, because the
-        // buffered changes are then useless. Also clear it, instead of recording the entry, if the
-        // entry's changes alone would fill more than half of it. That bounds the work and memory
-        // for one entry. In both cases, subscribers may have to fetch all their rows again.
+        // Clear the journal if the entry has replaced the whole state, which makes older changes
+        // useless. Also clear it if the entry alone would fill more than half of it, which bounds
+        // the work and memory for one entry. Subscribers may then have to fetch all their rows
+        // again.
         let mut must_clear = events.contains(&Event::Reset);
         let mut entry_bytes = 0;
         let changed_rows = key_rows.chain(catalog_rows).chain(mesh_rows);
@@ -303,20 +276,19 @@ impl FeedJournal {
         }
 
         self.bytes_since_turn += entry_bytes;
-        let must_wake_all = must_clear || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
-        if must_wake_all {
+        let must_turn = must_clear || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
+        if must_turn {
             self.turned = index;
             self.bytes_since_turn = 0;
         }
-        must_wake_all
+        must_turn
     }
 
-    /// Empties this buffer of recent row changes, so that it covers only the changes after `index`.
-    /// This also makes the blocking queries of all clients that are waiting for row changes return.
+    /// Empties the journal, so that it covers only the changes after `index`. This also ends the
+    /// blocking queries of all subscribers.
     pub fn clear(&mut self, index: Index) {
-        // Drop all recorded row changes, but keep `session_deletions`, the list of keys that were
-        // recently deleted because their session ended. That list does not depend on the recorded
-        // changes, and clients can still query it.
+        // Keep the list of keys that were deleted with their session. It does not depend on the
+        // recorded changes, and clients can still query it.
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
             complete_after: Some(index),
@@ -330,9 +302,8 @@ impl FeedJournal {
         let before = change.before.as_ref().map(RowClass::of_row);
         let after = change.after.as_ref().map(RowClass::of_row);
         let class = match (before, after) {
-            // The old and the new row differ in their `RowClass` only if a service instance has
-            // moved from one service to another. The subscribers of both services must see that
-            // change, so mark it as relevant to every service.
+            // The class changes only if an instance has moved between two services. The subscribers
+            // of both must see that, so mark the change as relevant to every service.
             (Some(before), Some(after)) if before != after => RowClass::AnyInstance,
             (Some(class), _) | (None, Some(class)) => class,
             (None, None) => return,
@@ -371,15 +342,13 @@ impl FeedJournal {
         let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
         // Two `move` closures below need this list, so each gets its own copy.
         let page_classes = slot_classes.clone();
-        // `position` says how far the subscriber has read. One write can change several rows at the
-        // same index, and the subscriber may have received only some of them. `whole_index` then
-        // returns the index before that write, so `is_new` accepts all changes of the write. The
-        // last filter in this function removes the ones that the subscriber already has.
+        // The subscriber may have received only some changes of one write. `is_new` then accepts
+        // the whole write, and the last filter below removes the changes that were already
+        // received.
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
-        // The changes are stored in blocks called pages. First skip each page whose changes the
-        // subscriber has all seen, or that has no change to the rows it subscribes to. Then apply
-        // the same two tests to each change in the remaining pages.
+        // Skip whole pages that are too old or irrelevant, then apply the same tests to each
+        // change.
         let pages = once(&self.last_page)
             .chain(self.full_pages.newest_first())
             .take_while(move |page| page.newest_first().next().is_none_or(is_new))
@@ -485,10 +454,8 @@ fn add_affected_instances(
         }
     }
     for node in nodes_with_changed_checks.union(nodes) {
-        // `node` or one of its node-level checks has changed, which affects every service instance
-        // on the node. Add the instances that exist after the change to `instances`. Deregistered
-        // instances are in that set already, because the caller has added one for each
-        // `Event::Service`.
+        // Only the instances that exist after the log entry need adding. The caller has already
+        // added the deregistered ones, from their `Event::Service`.
         let [_, after] = catalogs;
         instances.extend(
             after

@@ -43,12 +43,9 @@ pub struct FeedQuery {
     pub topics: Vec<FeedTopic>,
     /// How far the subscriber has already received changes, or `None` to ask for all current rows.
     pub after: Option<Position>,
-    /// True if the subscriber is a client agent that caches the data. Such a cache is called a
-    /// view. `topics` then has a single element.
-    ///
-    /// The reply to a cache differs in two ways. It includes the index to report to blocking
-    /// queries ([`TopicIndex`]). And it omits the previous contents of an updated row, which a
-    /// cache does not need.
+    /// True if the subscriber is a client agent's cache (a view), which follows a single topic. Its
+    /// batches include the index to report to blocking queries ([`TopicIndex`]), and omit the
+    /// previous contents of an updated row.
     pub is_for_view: bool,
 }
 
@@ -133,9 +130,8 @@ impl FeedTopic {
     }
 }
 
-/// A piece of data whose changes a client can subscribe to, such as a KV key or a service instance.
-/// The encoding identifies a variant by its position, so add new variants at the end and never
-/// reorder them.
+/// A piece of data whose changes a subscriber can receive, such as a KV key or a service instance.
+/// Variants are appended, never reordered, because the encoding numbers them.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Row {
     Key(Arc<KvRow>),
@@ -186,7 +182,7 @@ pub struct Change {
 /// between two replies.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Batch {
-    /// The position from which the reader continues with its next read.
+    /// The position from which the subscriber continues with its next request.
     pub end: Position,
     /// When the subscriber's ACL token expires, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
@@ -194,20 +190,18 @@ pub struct Batch {
     /// subscribes to. They replace the rows that it has stored.
     pub snapshot: Option<(ResetCause, Vec<Row>)>,
     pub changes: Vec<Change>,
-    /// The `X-Consul-Index` that a blocking query for the subscribed data would report. Only a
-    /// client agent's cache gets this value (`FeedQuery::is_for_view`), because it answers such
-    /// queries itself. It is `None` if the index cannot have changed since the cache's previous
-    /// request.
+    /// The `X-Consul-Index` of a blocking query for the topic. Only an agent's cache gets it
+    /// (`FeedQuery::is_for_view`), and only if it may have changed since the cache's last request.
     pub topic_index: Option<TopicIndex>,
 }
 
 impl Batch {
-    /// True if this reply carries no data, and only tells the subscriber where to continue.
+    /// True if this batch carries no data, and only tells the subscriber where to continue.
     pub fn is_empty(&self) -> bool {
         self.snapshot.is_none() && self.changes.is_empty() && self.topic_index.is_none()
     }
 
-    /// Returns every row in this reply: the rows of the snapshot, if there is one, and the old and
+    /// Returns every row in this batch: the rows of the snapshot, if there is one, and the old and
     /// new row of each change.
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
         let changed = self
@@ -220,59 +214,41 @@ impl Batch {
             .chain(changed.flatten())
     }
 
-    /// True if this reply holds a snapshot that must replace the subscriber's data, even if the
-    /// snapshot has a lower index. That is necessary when the servers may have lost writes that the
-    /// subscriber has already received. `reader` is the subscriber's position in the stream of
-    /// changes.
+    /// True if this batch holds a snapshot that must replace the rows of the subscriber at
+    /// `reader`, even if the snapshot has a lower index. A subscriber normally ignores such a
+    /// snapshot.
     pub fn rewinds(&self, reader: Position) -> bool {
-        // A subscriber normally ignores a snapshot that is older than the data it has. There are
-        // two exceptions.
-        //
-        // If the server did not recognise the subscriber's position, the subscriber's data may be
-        // from another cluster, so the indexes cannot be compared. If `epoch` has changed, there
-        // has been an election, a restore or a recovery, which may have lost writes that the
-        // subscriber has seen.
         match self.snapshot {
+            // The subscriber's rows may be from another cluster, whose indexes are unrelated.
             Some((ResetCause::UnknownPosition, _)) => true,
+            // An election, restore or recovery may have lost writes that the subscriber has seen.
             Some(_) => self.end.epoch != reader.epoch,
             None => false,
         }
     }
 
-    /// True if the client that received this batch had asked for changes after an index that the
-    /// server has not reached. Either the server lags or the cluster has lost writes, and only the
-    /// leader can tell which.
+    /// True if the subscriber has asked for changes after an index that the server has not reached.
+    /// Either the server lags or the cluster has lost writes, and only the leader can tell which.
     ///
-    /// `answer_index` is the blocking-query index that came with the batch. For a normal batch of
-    /// changes, it is at most `self.end.index`, the index from which the client continues. The
-    /// server reports that the client is ahead by setting it higher.
+    /// The server signals this with an `answer_index`, the blocking-query index that came with the
+    /// batch, above the batch's end.
     pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
         self.snapshot.is_none() && answer_index > self.end.index
     }
 
-    /// Decides whether `self`, a batch of row changes that was fetched for one subscriber, can also
-    /// be sent to a second subscriber. It can if it continues where the second subscriber has
-    /// stopped, without skipping or repeating a change.
-    ///
-    /// `from` is the position in the stream of changes for which the batch was fetched. `reader` is
-    /// the position that the second subscriber has reached.
+    /// Decides whether this batch, which was fetched for a subscriber at the position `from`, can
+    /// also be sent to a second subscriber at `reader` without skipping or repeating a change.
     pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
-        // The batch `self` was fetched for a subscriber at the position `from`. If a second
-        // subscriber is at the same position (`reader`), it can use the batch too. But the batch
-        // must move that subscriber forward. Otherwise the subscriber would stay at `from`, and
-        // would be sent the same batch over and over.
+        // A subscriber at the same position can use the batch, but only if the batch moves it
+        // forward. Otherwise it would be sent the same batch over and over.
         if from == reader && from != self.end {
             return BatchReuse::Next;
         }
 
-        // The subscriber at the position `reader` has received all row changes up to and including
-        // this index.
         let received_through = reader.whole_index();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
-        // If this batch of row changes ends at an index that the subscriber has already reached, it
-        // holds nothing new. But a cluster can be replaced by a new one, whose indexes are
-        // unrelated. So also check that the batch and the subscriber's position (`reader`) come
-        // from the same cluster.
+        // A batch that ends at an index which the subscriber has reached holds nothing new, unless
+        // it comes from another cluster, whose indexes are unrelated.
         if self.end.index <= received_through && cluster(self.end) == cluster(reader) {
             return BatchReuse::Known;
         }
@@ -302,10 +278,8 @@ pub enum BatchReuse {
     /// The batch directly follows the last change that the subscriber has received, so the
     /// subscriber can apply it.
     Next,
-    /// The subscriber cannot use the batch of changes that was fetched for another subscriber, and
-    /// must send its own request to a server. For example, the batch may not start right after the
-    /// last change that this subscriber has received. Or it may have been read from another
-    /// cluster, or with other ACL permissions.
+    /// The subscriber must send its own request. For example, the batch may skip changes, or may
+    /// have been read from another cluster or with other ACL permissions.
     Gap,
 }
 

@@ -1,13 +1,13 @@
-//! Answers a read of the feed, the ordered stream of changes to rows. A subscriber names the data
-//! that it follows (its topics), and the position up to which it has received changes. It gets the
-//! later changes from the journal, which stores the recent ones. If that is impossible, it is reset
-//! with a snapshot of all its rows.
+//! Answers a read of the feed, the ordered stream of changes to rows. A subscriber names its topics
+//! and its position. It gets the later changes from the journal, which stores the recent ones, or
+//! else is reset with a snapshot of all its rows.
 //!
 //! An answer has two indexes. `Batch::end` says where the subscriber continues. The index beside
 //! the batch only controls blocking: it is above the subscriber's only if the subscriber should
-//! wake. Without changes it is `journal.turned`, the index at which all subscribers were last woken
-//! so that idle ones do not fall behind the journal.
-//! A `View` is the server's state. The flag `is_for_view` is unrelated: it marks an agent's cache.
+//! wake. Without changes it is `journal.turned`, at which all idle subscribers were last woken.
+//!
+//! An *epoch* is the part of the log between two elections, restores or recoveries. A position
+//! names its epoch, so that a server can tell whether the subscriber has seen lost writes.
 
 use std::sync::Arc;
 
@@ -24,23 +24,16 @@ use crate::query::Body;
 use crate::view::View;
 use crate::watch::Topic;
 
-/// Answers a subscriber's request for row changes, and returns the reply with its index.
-///
-/// Sometimes the subscriber needs all current rows instead of only the changes. Returns `None` if
-/// the query for those rows fails, as it does when the result would be too large. The caller then
-/// reports that the request is too costly.
+/// Answers a subscriber's request from the server's state `view`, and returns the batch with its
+/// blocking index. Returns `None` if a snapshot is needed but its query fails, as it does when the
+/// result would be too large. The caller then reports that the request is too costly.
 pub(crate) fn answer(
     view: &View,
     query: &FeedQuery,
     permissions: &Permissions,
 ) -> Option<(Index, Batch)> {
     let cluster_id = view.system().cluster_id;
-    let (first_id_bits, ..) = cluster_id.as_fields();
-    let [cluster, _] = halves(first_id_bits);
-    let scope = Scope {
-        cluster,
-        permissions: permissions.fingerprint(),
-    };
+    let scope = current_scope(view, permissions);
     let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
     let end = Position {
         index: settled_index(view),
@@ -65,14 +58,9 @@ pub(crate) fn answer(
     // The lowest index that ends the subscriber's blocking query.
     let waking_index = Index(position.index.0.saturating_add(1));
 
-    // The subscriber may ask for changes after an index that this server has not reached. This
-    // server may simply be lagging, so do not make the subscriber discard its data. Instead, end
-    // the blocking query at once by reporting `waking_index`, the subscriber's own index plus one,
-    // and leave the subscriber's position unchanged.
-    //
-    // An ordinary batch of changes never reports an index beyond its end. So the subscriber
-    // recognises this case (`Batch::is_reader_ahead`), and can ask the leader whether the cluster
-    // has lost writes.
+    // If the subscriber is ahead, this server may simply be lagging, so the subscriber keeps its
+    // rows and position. An index beyond the end of the batch tells it (`Batch::is_reader_ahead`)
+    // to ask the leader whether the cluster has lost writes.
     let may_be_same_cluster = position
         .scope
         .is_some_and(|old_scope| old_scope.cluster == scope.cluster || cluster_id.is_nil());
@@ -89,10 +77,10 @@ pub(crate) fn answer(
         None if view.journal().reaches(position, end.index) => {
             return Some(read.changes(position, batch));
         }
-        // The subscriber is further behind than the server's buffer of recent changes reaches.
-        // Normally it would need a full snapshot, but none of its data has changed in the meantime.
+        // The journal does not reach back far enough, but no snapshot is needed, because none of
+        // the subscribed rows have changed.
         None if read.are_topics_unchanged(position.whole_index()) => {
-            let topic_index = read.cached_topic().map(|topic| read.index(topic));
+            let topic_index = read.cached_topic().map(|topic| read.topic_index(topic));
             let unchanged = Batch {
                 topic_index,
                 ..batch
@@ -102,47 +90,47 @@ pub(crate) fn answer(
         None => ResetCause::TooOld,
     };
     let (index, batch) = read.snapshot(cause, batch)?;
-    // `batch` holds all current rows, which must replace the subscriber's data at once. But a
-    // blocking query returns only for an index above the one that the subscriber sent, and the
-    // current index may be lower, for example if the cluster has lost writes. So report at least
-    // `waking_index`, which is the subscriber's index plus one.
+    // The snapshot must wake the subscriber at once, even if the current index is below the
+    // subscriber's, for example because the cluster has lost writes.
     Some((index.max(waking_index), batch))
+}
+
+/// Identifies this cluster, by the first 16 bits of its id, and the subscriber's ACL permissions.
+fn current_scope(view: &View, permissions: &Permissions) -> Scope {
+    let (first_id_bits, ..) = view.system().cluster_id.as_fields();
+    let [cluster, _] = halves(first_id_bits);
+    Scope {
+        cluster,
+        permissions: permissions.fingerprint(),
+    }
 }
 
 /// Returns why the rows that a subscriber has at `position` cannot be trusted, or `None`
 /// if they can. `scope` identifies this cluster and the subscriber's present permissions.
 fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<ResetCause> {
     let Some(old_scope) = position.scope else {
-        // The subscriber sent only an index. It did not say from which cluster or with which ACL
-        // permissions it got its data, so neither can be verified. Just check that this server has
-        // reached that index.
+        // The subscriber sent only an index, so its cluster and permissions cannot be verified.
         return (position.index > view.index()).then_some(ResetCause::UnknownPosition);
     };
     if old_scope.cluster != scope.cluster {
         Some(ResetCause::UnknownPosition)
     } else if old_scope.permissions != scope.permissions {
         Some(ResetCause::Permissions)
-    } else if !has_passed_through(view, position) {
+    } else if !has_all_writes_up_to(view, position) {
         Some(ResetCause::TooOld)
     } else {
         None
     }
 }
 
-/// Returns the index from which a subscriber should continue in its next request. This is normally
-/// the current index. But if the last log entry is the empty entry that a new Raft leader writes
-/// first, the index before that entry is returned.
+/// Returns the index from which a subscriber should continue: the current index, or the one before
+/// if the last log entry is the empty entry that a new Raft leader writes first.
 ///
-/// Each leader's part of the log has an id, called its epoch. A subscriber sends back its index
-/// together with the epoch. If the server's log assigns that index to another epoch, the server
-/// concludes that the subscriber has seen writes that were lost. An empty entry cannot hold the new
-/// leader's epoch, so a later entry records it. A subscriber that stopped at the empty entry would
-/// thus have a new index with the old epoch, which could look like a loss of writes.
+/// The new leader's epoch is recorded only by a later entry. A subscriber that stopped at the empty
+/// entry would have a new index with the old epoch, which could look like a loss of writes.
 fn settled_index(view: &View) -> Index {
-    // Find out whether the last log entry is the empty entry of a new leader, which subscribers
-    // must not use as their position. `age_clock` measures the cluster's running time from the
-    // timestamps of log entries. An empty entry has no timestamp, so the clock counts as
-    // interrupted until the next command.
+    // A new leader's empty entry has no timestamp, so the clock that measures the cluster's running
+    // time counts as interrupted until the next command.
     let is_last_empty = view
         .system()
         .age_clock
@@ -155,30 +143,22 @@ fn settled_index(view: &View) -> Index {
     }
 }
 
-/// True if the cluster still has every write that a subscriber at `position` has received. Writes
-/// can be lost in a restore, or when servers restart from old disk images.
-///
-/// Each election or restore starts a new section of the log, called an epoch. The subscriber got
-/// its last reply during `position.epoch`, which must therefore have lasted at least until
-/// `position.index`. If this server's log lacks that epoch, or ends it earlier, the subscriber has
-/// seen writes that are gone.
-fn has_passed_through(view: &View, position: Position) -> bool {
+/// True if the cluster still has every write that a subscriber at `position` has received, which
+/// requires that the position's epoch lasted at least until the position's index. Writes can be
+/// lost in a restore, or when servers restart from old disk images.
+fn has_all_writes_up_to(view: &View, position: Position) -> bool {
     epoch_hashes(view, position.index).any(|epoch| epoch == position.epoch)
 }
 
-/// Returns a 16-bit hash for each epoch from the index `since` on, newest first. An epoch is the
-/// part of the log between two elections, restores or recoveries. A subscriber's position contains
-/// one of these hashes, so that a server can check that its own log includes the epoch in which the
-/// subscriber read.
+/// Returns the 16-bit hash, as positions store it, of each epoch of the log from the index `since`
+/// on, newest first.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
     let (first_id_bits, ..) = cluster_id.as_fields();
     let [_, first_hash] = halves(first_id_bits);
     let (_, first_epoch) = cluster_id.as_u64_pair();
-    // Each election or restore starts a new section of the log, called an epoch. The state records
-    // an id for each epoch, so that a server can tell whether a subscriber has seen writes that
-    // were lost. Recording begins only when all servers support it. Until then, treat the whole log
-    // as one epoch, whose id (`first_epoch`) is taken from the cluster id.
+    // Epochs are recorded only once all servers support that. Until then, the whole log counts as
+    // one epoch, whose id is taken from the cluster id.
     let implied_epoch = if view.copies().has_begun() {
         None
     } else {
@@ -187,13 +167,9 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     view.copies()
         .epochs_since(since)
         .chain(implied_epoch)
-        // An epoch is the part of the log between two elections or restores. Reduce its 64-bit id
-        // to the 16 bits that a subscriber sends back with its index.
-        //
-        // Older versions of Tribune know no epochs, and fill those bits with a part of the cluster
-        // id (`first_hash`). The log that they wrote becomes the first epoch after an upgrade. The
-        // formula maps that epoch to `first_hash`, so that their subscribers can continue without
-        // fetching all rows again.
+        // Older versions of Tribune know no epochs, and put a part of the cluster id (`first_hash`)
+        // in these bits. Map the first epoch, which they wrote, to that value, so that their
+        // subscribers can continue after an upgrade without fetching all rows again.
         .map(move |epoch| first_hash ^ xor_of_words(epoch ^ first_epoch))
 }
 
@@ -222,8 +198,8 @@ pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
     watched
 }
 
-/// Everything that is needed to answer a subscriber's request for row changes: the current state,
-/// the request, and the subscriber's ACL permissions.
+/// One subscriber's request, with the server's state (`view`) and the subscriber's ACL permissions.
+/// The query's flag `is_for_view` is unrelated to `view`: it marks a client agent's cache.
 struct FeedRead<'a> {
     view: &'a View,
     query: &'a FeedQuery,
@@ -241,14 +217,13 @@ impl FeedRead<'_> {
         }
     }
 
-    /// True if none of the data that the subscriber follows, such as a service or a key prefix, has
-    /// changed after the index `since`. Unlike `is_known_unchanged`, this works for every kind of
-    /// data, but may have to read all of its rows.
+    /// True if none of the subscriber's topics has changed after the index `since`. Unlike
+    /// `is_known_unchanged`, this works for every topic, but may have to read all of its rows.
     fn are_topics_unchanged(&self, since: Index) -> bool {
         self.query
             .topics
             .iter()
-            .all(|topic| self.index(topic).index <= since)
+            .all(|topic| self.topic_index(topic).index <= since)
     }
 
     /// Fills `batch` with all current rows that the query subscribes to. A row that matches several
@@ -284,22 +259,15 @@ impl FeedRead<'_> {
     /// Fills `batch` with the recent changes to the subscribed rows that come after `position`.
     fn changes(&self, position: Position, batch: Batch) -> (Index, Batch) {
         let topics = &self.query.topics;
-        let is_for_cache = self.query.is_for_view;
         let journal = self.view.journal();
-        // The last index of which the subscriber has received every change. If it has received only
-        // some of the changes at `position.index`, this is the index before.
+        // The last index of which the subscriber has received every change.
         let since = position.whole_index();
 
-        // A KV prefix query reports at least the index of the newest tombstone that has been
-        // removed, so that its index never falls. Removing tombstones can thus raise that index
-        // without changing any row. A client agent's cache answers such queries itself, so it must
-        // be told the new index.
-        let cache_missed_reaping = is_for_cache && journal.reaped > since;
-        if !cache_missed_reaping
-            && topics
-                .iter()
-                .all(|topic| self.is_known_unchanged(topic, since))
-        {
+        // Removing tombstones can raise the index of a KV prefix query without changing any row. A
+        // client agent's cache answers such queries itself, so it must be told the new index.
+        let cache_missed_reaping = self.query.is_for_view && journal.reaped > since;
+        let is_unchanged = |topic: &FeedTopic| self.is_known_unchanged(topic, since);
+        if !cache_missed_reaping && topics.iter().all(is_unchanged) {
             return (journal.turned, batch);
         }
 
@@ -312,31 +280,18 @@ impl FeedRead<'_> {
             let new_row = change.after.as_ref().filter(|row| self.follows(row));
             has_changed |= old_row.is_some() || new_row.is_some();
 
-            let mut old_row = old_row.filter(|row| row.is_shown(&filter));
+            let old_row = old_row.filter(|row| row.is_shown(&filter));
             let new_row = new_row.filter(|row| row.is_shown(&filter));
-            if old_row.is_none() && new_row.is_none() {
-                continue;
-            }
-            // A client agent's cache simply overwrites an updated row, so it does not need the old
-            // one. It needs the old row only for a deletion, to know what to remove.
-            if is_for_cache && new_row.is_some() {
-                old_row = None;
-            }
-            let visible = Change {
-                before: old_row.cloned(),
-                after: new_row.cloned(),
-                ..*change
-            };
-            if let Some(visible) = self.without_old_value(visible) {
-                changes.push(visible);
+            if let Some(to_send) = self.change_to_send(change, old_row, new_row) {
+                changes.push(to_send);
             }
         }
-        // The loop collected the changes newest first, but the subscriber needs them oldest first.
+        // The journal yields the changes newest first, but the subscriber needs them oldest first.
         changes.reverse();
 
         let topic_index = match self.cached_topic() {
             Some(topic) if has_changed || self.may_index_move_alone(topic, since) => {
-                Some(self.index(topic))
+                Some(self.topic_index(topic))
             }
             _ => None,
         };
@@ -355,29 +310,46 @@ impl FeedRead<'_> {
         (index, filled)
     }
 
+    /// Returns `change` as it is sent to a subscriber that may see only `old_row` and `new_row` of
+    /// it, or `None` if nothing is left to send.
+    fn change_to_send(
+        &self,
+        change: &Change,
+        old_row: Option<&Row>,
+        new_row: Option<&Row>,
+    ) -> Option<Change> {
+        if old_row.is_none() && new_row.is_none() {
+            return None;
+        }
+        // A client agent's cache simply overwrites an updated row. It needs the old row only for a
+        // deletion, to know what to remove.
+        let is_cache_update = self.query.is_for_view && new_row.is_some();
+        let old_row = if is_cache_update { None } else { old_row };
+        self.without_old_value(Change {
+            before: old_row.cloned(),
+            after: new_row.cloned(),
+            ..*change
+        })
+    }
+
     /// True if `row` belongs to one of the subscriber's topics.
     fn follows(&self, row: &Row) -> bool {
         self.query.topics.iter().any(|topic| topic.has(row))
     }
 
-    /// True if the data of `topic` is known not to have changed after the index `since`.
-    ///
-    /// This check is cheap, because it only looks up the index at which the catalog last changed
-    /// that data. No such lookup exists for data outside the catalog, such as KV keys, so the
-    /// result for that data is always false.
+    /// True if a cheap lookup shows that `topic` has not changed after the index `since`. Only the
+    /// catalog has such a lookup, so the result is false for other topics, such as KV keys.
     fn is_known_unchanged(&self, topic: &FeedTopic, since: Index) -> bool {
         self.view
             .indexes(&topic.query())
             .is_some_and(|indexes| indexes.answer <= since)
     }
 
-    /// Prepares `change` for sending to a client. A KV key can be configured to keep no history,
-    /// and clients may then see only its current value. For such a key, this removes the value that
-    /// the key had before `change`.
+    /// Removes the old value from the change of a KV key that keeps no history, because clients may
+    /// see only the current value of such a key.
     ///
-    /// If the key has since been deleted or given a different value, the value that `change` wrote
-    /// must be hidden too, so this returns `None`. The client misses nothing, because it receives
-    /// the later change in the same response.
+    /// Returns `None` if the value that `change` wrote is outdated too. The subscriber misses
+    /// nothing, because it receives the later change in the same batch.
     fn without_old_value(&self, mut change: Change) -> Option<Change> {
         let history = self.view.history();
         if let Some(Row::Key(row)) = &change.after
@@ -417,20 +389,17 @@ impl FeedRead<'_> {
     }
 
     /// Returns the index that a blocking query for `topic` would report.
-    fn index(&self, topic: &FeedTopic) -> TopicIndex {
+    fn topic_index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
-        // `View::indexes` is a cheap way to find the `X-Consul-Index` of a catalog query without
-        // running it. But a client agent that answers HTTP requests from its cache (`is_for_view`)
-        // must also tell its clients whether ACLs have hidden any rows. Only running the query
-        // reveals that. So run the query for such an agent, unless ACLs do not apply to its
-        // request.
+        // `View::indexes` finds the index of a catalog query without running it. But an agent's
+        // cache must also report whether ACLs have hidden any rows, which only running the query
+        // reveals.
+        let must_run_query = self.query.is_for_view && *self.permissions != Permissions::All;
         match self.view.indexes(&query) {
-            Some(indexes) if *self.permissions == Permissions::All || !self.query.is_for_view => {
-                TopicIndex {
-                    index: indexes.answer,
-                    is_filtered: false,
-                }
-            }
+            Some(indexes) if !must_run_query => TopicIndex {
+                index: indexes.answer,
+                is_filtered: false,
+            },
             _ => {
                 let answer = self.view.answer(&query, self.permissions);
                 TopicIndex {

@@ -18,6 +18,10 @@ use super::compile::{Check, Program, Step};
 use super::pattern::Budget;
 use crate::shared_strings::OTHER_FIELDS;
 
+/// Comparing or parsing this many bytes counts as one unit of work, because it takes about as long
+/// as looking up one field.
+const BYTES_PER_UNIT: usize = 16;
+
 /// Returns true if a row passes the compiled filter `program`.
 ///
 /// `row` is a callback that supplies the row for each comparison. Its argument is the number of
@@ -65,10 +69,10 @@ enum Condition<'a> {
     /// A comparison that the filter contains.
     Check(&'a Check),
     /// Tests whether the value is exactly this string. It is used for list elements and map keys.
-    Is(&'a str),
+    IsString(&'a str),
     /// Parses a string field as JSON, follows the rest of the selector inside it, and applies this
     /// condition to the value found there.
-    Json(&'a Check),
+    InsideJson(&'a Check),
 }
 
 /// The result of a filter's comparison, when it is known before serde has visited all fields of the
@@ -76,10 +80,6 @@ enum Condition<'a> {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct EarlyAnswer(bool);
-
-/// Comparing or parsing this many bytes counts as one unit of work, because it takes about as long
-/// as looking up one field.
-const BYTES_PER_UNIT: usize = 16;
 
 impl<'a> ValueTest<'a> {
     fn evaluate<T: Serialize + ?Sized>(self, value: &T) -> bool {
@@ -93,9 +93,8 @@ impl<'a> ValueTest<'a> {
         ValueTest { steps, ..self }.evaluate(value)
     }
 
-    /// Counts `units` of work against the limit on how much filtering one query may do. If the
-    /// limit is exceeded, the current comparison ends early as false. That result is meaningless,
-    /// so the code that runs the query must check `Budget::is_exceeded` afterwards.
+    /// Takes `units` of work from the query's budget. If the budget is exceeded, the comparison
+    /// ends with a meaningless false, so the query must check `Budget::is_exceeded` afterwards.
     fn spend(&self, units: usize) -> Result<(), EarlyAnswer> {
         let units = u64::try_from(units).unwrap_or(u64::MAX);
         if self.budget.spend(units) {
@@ -112,9 +111,8 @@ impl<'a> ValueTest<'a> {
     /// Returns the result of this comparison when nothing was found: either the selected value does
     /// not exist, or a whole list or map was searched without a hit.
     fn result_if_not_found(self) -> bool {
-        // A filter on the elements of a list is true only if at least one element satisfies it.
-        // That also applies to negated operators such as `!=`. No such element was found, so the
-        // result is false.
+        // A comparison on the elements of a list needs at least one element that satisfies it, even
+        // if its operator is negated, such as `!=`.
         if matches!(self.steps, [Step::Each, ..]) {
             return false;
         }
@@ -138,7 +136,9 @@ impl<'a> ValueTest<'a> {
             .iter()
             .find(|step| !matches!(step, Step::Field(_)));
         match first_collection_step {
+            // An empty list has no element that could satisfy the comparison.
             Some(Step::Each) => false,
+            // An empty map lacks the selected key.
             Some(_) => self.result_if_not_found(),
             None => self.result_for_empty_value(),
         }
@@ -146,7 +146,7 @@ impl<'a> ValueTest<'a> {
 
     /// Returns the result of the test for an empty value: `""`, `false`, 0 or an empty collection.
     fn result_for_empty_value(self) -> bool {
-        let (Condition::Check(check) | Condition::Json(check)) = self.condition else {
+        let (Condition::Check(check) | Condition::InsideJson(check)) = self.condition else {
             return false;
         };
         let holds = match check {
@@ -194,8 +194,7 @@ impl<'a> ValueTest<'a> {
         self.negate_if_needed(holds)
     }
 
-    /// Starts to visit a list, map or struct. Its elements count against the limit on how much
-    /// filtering work one query may do.
+    /// Starts to visit a list, map or struct, and charges its elements to the query's budget.
     fn enter_container(self, elements: Option<usize>) -> Result<Container<'a>, EarlyAnswer> {
         self.spend(1 + elements.unwrap_or_default())?;
         Ok(Container {
@@ -251,7 +250,7 @@ impl<'a> Serializer for ValueTest<'a> {
     fn serialize_str(self, text: &str) -> Result<bool, EarlyAnswer> {
         self.spend(text.len() / BYTES_PER_UNIT)?;
         match self.condition {
-            Condition::Is(wanted) => Ok(wanted == text),
+            Condition::IsString(wanted) => Ok(wanted == text),
             Condition::Check(Check::EqualText(wanted)) => self.negate_if_needed(wanted == text),
             Condition::Check(Check::Substring(wanted)) => {
                 self.negate_if_needed(text.contains(wanted.as_str()))
@@ -260,7 +259,7 @@ impl<'a> Serializer for ValueTest<'a> {
                 self.negate_if_needed(regex.is_match(text, self.budget))
             }
             Condition::Check(_) => self.negate_if_needed(false),
-            Condition::Json(check) => {
+            Condition::InsideJson(check) => {
                 let json = serde_json::from_slice(text.as_bytes()).unwrap_or(Json::Null);
                 let test = ValueTest {
                     condition: Condition::Check(check),
@@ -272,8 +271,7 @@ impl<'a> Serializer for ValueTest<'a> {
     }
 
     fn serialize_none(self) -> Result<bool, EarlyAnswer> {
-        // The field that the filter selects is `None`, so treat it like a key that is missing from
-        // a map.
+        // A field that is `None` counts like a key that is missing from a map.
         Ok(self.result_if_not_found())
     }
 
@@ -340,9 +338,7 @@ impl<'a> Serializer for ValueTest<'a> {
     );
 }
 
-/// The state of one comparison of a filter while it searches a list, map or struct. A filter finds
-/// a row's fields by running the row's `Serialize` implementation, which passes the elements to
-/// this type one by one.
+/// The state of one comparison while serde passes it the elements of a list, map or struct.
 struct Container<'a> {
     test: ValueTest<'a>,
     /// True if the map key that was visited last is the one that the selector asks for.
@@ -355,6 +351,7 @@ impl<'a> Container<'a> {
     fn check_element<T: Serialize + ?Sized>(&self, element: &T) -> Result<(), EarlyAnswer> {
         let test = self.test;
         let holds = match test.condition {
+            // Any element proves that the list or map is not empty.
             Condition::Check(Check::Empty) => false,
             Condition::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => true,
             _ => return Ok(()),
@@ -366,7 +363,7 @@ impl<'a> Container<'a> {
     fn is_string<T: Serialize + ?Sized>(&self, wanted: &'a str, value: &T) -> bool {
         let test = ValueTest {
             steps: &[],
-            condition: Condition::Is(wanted),
+            condition: Condition::IsString(wanted),
             negated: false,
             ..self.test
         };
@@ -380,9 +377,8 @@ impl ser::SerializeSeq for Container<'_> {
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
-            // A filter on the elements of a list is true as soon as one element satisfies it, so
-            // stop here with the result `true`. Negated operators are no exception: `!=` is true if
-            // at least one element differs.
+            // One element that satisfies the comparison makes it true for the list, even if the
+            // operator is negated: `!=` is true if at least one element differs.
             [Step::Each, rest @ ..] if self.test.evaluate_nested(rest, element) => {
                 Err(EarlyAnswer(true))
             }
@@ -441,7 +437,7 @@ impl ser::SerializeStruct for Container<'_> {
             // last. None of the regular fields had the wanted name, so look for it in that JSON.
             (_, Condition::Check(check)) if name == OTHER_FIELDS => {
                 let test = ValueTest {
-                    condition: Condition::Json(check),
+                    condition: Condition::InsideJson(check),
                     ..self.test
                 };
                 Err(EarlyAnswer(test.evaluate(value)))

@@ -1,4 +1,5 @@
-//! Parses a filter. `not` binds more tightly than `and`, and `and` more tightly than `or`.
+//! Parses a filter. `not` binds more tightly than `and`, and `and` more tightly than `or`. The
+//! rules call each other in the order `or`, `and`, `operand` and `test`, which is one comparison.
 //!
 //! The parser tries the same alternatives in the same order as Consul, so that its errors report
 //! the same positions and expected tokens. Where the public grammar would read a part twice, this
@@ -6,6 +7,39 @@
 
 use super::scan::{Class, Scanner};
 use super::{FILTER_BYTES_MAX, FILTER_DEPTH_MAX, FILTER_TESTS_MAX, FilterError};
+
+const LETTER: Class = Class {
+    contains: |c| c.is_ascii_alphabetic(),
+    display: "[a-zA-Z]",
+};
+const LETTER_OR_DIGIT: Class = Class {
+    contains: |c| c.is_ascii_alphanumeric() || c == '_',
+    display: "[a-zA-Z0-9_]",
+};
+const NONZERO_DIGIT: Class = Class {
+    contains: |c| matches!(c, '1'..='9'),
+    display: "[1-9]",
+};
+const DIGIT: Class = Class {
+    contains: |c| c.is_ascii_digit(),
+    display: "[0-9]",
+};
+
+/// The operators that can follow a value. Each has its words, and whether it is negated.
+const IN_OPERATORS: [(&[&str], bool); 2] = [(&["in"], false), (&["not", "in"], true)];
+
+/// The operators that can follow a selector, in the order in which the parser tries them. Each has
+/// its words, its `Operator`, and whether it is negated.
+const OPERATORS: &[(&[&str], Operator, bool)] = &[
+    (&["=="], Operator::Equal, false),
+    (&["!="], Operator::Equal, true),
+    (&["contains"], Operator::In, false),
+    (&["not", "contains"], Operator::In, true),
+    (&["matches"], Operator::Matches, false),
+    (&["not", "matches"], Operator::Matches, true),
+    (&["is", "empty"], Operator::Empty, false),
+    (&["is", "not", "empty"], Operator::Empty, true),
+];
 
 /// The syntax tree of a filter, before its field names and types have been checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,18 +230,7 @@ impl Parser<'_> {
         let operator_start = self.scanner.position();
         for (words, operator, negated) in OPERATORS {
             self.scanner.rewind(operator_start);
-            // `==` and `!=` are the only operators that need no whitespace around them.
-            let is_symbol = *operator == Operator::Equal;
-            let value = if !self.eat_operator(words, is_symbol) {
-                None
-            } else if *operator == Operator::Empty {
-                Some(String::new())
-            } else if self.scanner.eat_whitespace() || is_symbol {
-                self.value()
-            } else {
-                None
-            };
-            if let Some(value) = value {
+            if let Some(value) = self.value_after_operator(words, *operator) {
                 return Some(Test {
                     selector,
                     operator: *operator,
@@ -217,6 +240,28 @@ impl Parser<'_> {
             }
         }
         None
+    }
+
+    /// Consumes the `words` of `operator`, and parses the value that follows. The value is empty
+    /// for `is empty`, which takes none.
+    fn value_after_operator(
+        &mut self,
+        words: &[&'static str],
+        operator: Operator,
+    ) -> Option<String> {
+        // `==` and `!=` are the only operators that need no whitespace around them.
+        let is_symbol = operator == Operator::Equal;
+        if !self.eat_operator(words, is_symbol) {
+            return None;
+        }
+        if operator == Operator::Empty {
+            return Some(String::new());
+        }
+        let has_whitespace = self.scanner.eat_whitespace();
+        if !has_whitespace && !is_symbol {
+            return None;
+        }
+        self.value()
     }
 
     /// Parses `value in selector` or `value not in selector`.
@@ -266,7 +311,7 @@ impl Parser<'_> {
             let step = if self.scanner.eat(".") {
                 self.identifier()
             } else if self.scanner.eat("[") {
-                self.index()
+                self.bracketed_key()
             } else {
                 None
             };
@@ -290,7 +335,7 @@ impl Parser<'_> {
     }
 
     /// Parses the rest of `["key"]` after the opening bracket, and returns the key.
-    fn index(&mut self) -> Option<String> {
+    fn bracketed_key(&mut self) -> Option<String> {
         self.scanner.eat_whitespace();
         let at = self.scanner.position();
         let Some(key) = self.string() else {
@@ -440,36 +485,3 @@ fn read_escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()
     }
     Some(())
 }
-
-const LETTER: Class = Class {
-    contains: |c| c.is_ascii_alphabetic(),
-    display: "[a-zA-Z]",
-};
-const LETTER_OR_DIGIT: Class = Class {
-    contains: |c| c.is_ascii_alphanumeric() || c == '_',
-    display: "[a-zA-Z0-9_]",
-};
-const NONZERO_DIGIT: Class = Class {
-    contains: |c| matches!(c, '1'..='9'),
-    display: "[1-9]",
-};
-const DIGIT: Class = Class {
-    contains: |c| c.is_ascii_digit(),
-    display: "[0-9]",
-};
-
-/// The operators that can follow a value. Each has its words, and whether it is negated.
-const IN_OPERATORS: [(&[&str], bool); 2] = [(&["in"], false), (&["not", "in"], true)];
-
-/// The operators that can follow a selector, in the order in which the parser tries them. Each has
-/// its words, its `Operator`, and whether it is negated.
-const OPERATORS: &[(&[&str], Operator, bool)] = &[
-    (&["=="], Operator::Equal, false),
-    (&["!="], Operator::Equal, true),
-    (&["contains"], Operator::In, false),
-    (&["not", "contains"], Operator::In, true),
-    (&["matches"], Operator::Matches, false),
-    (&["not", "matches"], Operator::Matches, true),
-    (&["is", "empty"], Operator::Empty, false),
-    (&["is", "not", "empty"], Operator::Empty, true),
-];

@@ -86,9 +86,8 @@ impl Pattern {
             .build()
             .parse(&source);
         let one_per_class = |_: &Class| 1;
-        // Parsing should always succeed, because the same source has just been compiled. Should it
-        // fail anyway, assume a size of `u64::MAX`. Matching then counts as too expensive for any
-        // query, so the pattern never runs.
+        // The same source has just been compiled, so parsing should succeed. If it fails anyway,
+        // `u64::MAX` elements make the pattern too expensive ever to run.
         let elements = parsed.map_or(u64::MAX, |parsed| count_elements(&parsed, one_per_class));
         Ok(Pattern { regex, elements })
     }
@@ -237,13 +236,9 @@ fn count_elements(parsed: &Hir, class_weight: fn(&Class) -> u64) -> u64 {
         HirKind::Literal(literal) => u64::try_from(literal.0.len()).unwrap_or(u64::MAX),
         HirKind::Capture(capture) => elements(&capture.sub),
         HirKind::Repetition(repeated) => {
-            // Find out how many copies of the repeated expression the compiled regex contains: 5
-            // for `a{3,5}`, and 3 for `a{3,}`, which has no upper bound.
-            let bound = repeated.max.unwrap_or(repeated.min);
-            // Count the repeated expression at least once. For `a*`, `bound` is 0 because `a` may
-            // occur zero times, but the compiled regex still contains one copy of `a`.
-            let times = bound.max(1);
-            elements(&repeated.sub).saturating_mul(times.into())
+            // The compiled regex has 5 copies of `a` for `a{3,5}`, 3 for `a{3,}`, and 1 for `a*`.
+            let copies = repeated.max.unwrap_or(repeated.min).max(1);
+            elements(&repeated.sub).saturating_mul(copies.into())
         }
         HirKind::Concat(parts) | HirKind::Alternation(parts) => {
             parts.iter().map(elements).fold(0, u64::saturating_add)

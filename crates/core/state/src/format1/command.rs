@@ -1,4 +1,7 @@
 //! The commands of format 1, and their conversion to the current commands.
+//!
+//! These types are only decoded, and mirror the old encoding, which identifies fields and variants
+//! by position. A conversion that can fail is a method `upgrade`. The others implement `From`.
 
 use tribune_positional::DeserializePositional;
 

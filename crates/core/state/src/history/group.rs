@@ -20,19 +20,16 @@ use crate::kv::KvRow;
 /// size limit of the KV history.
 const KEY_BYTES: u64 = 96;
 
-/// The past changes of all KV keys to which one retention rule applies. A rule limits how much
-/// history is kept under a key prefix.
+/// The past changes of all KV keys to which one retention rule applies.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub rule: Rule,
-    /// The estimated size of all recorded KV changes that this struct holds. When it exceeds the
-    /// limit for the key prefix (`rule.limits.bytes`), the oldest changes are dropped.
+    /// The estimated size of the group's changes. Above `rule.limits.bytes`, the oldest are
+    /// dropped.
     pub bytes: u64,
-    /// The past changes of KV keys, as one list per key. If a key's row stores the key's whole
-    /// history, the key has no list here, and the row is in the next field, `created`.
+    /// One list of changes for each key whose history is not just a creation note in its row.
     changed: OldestFirst<ChangeList>,
-    /// The rows of keys that were written only once. They need no list of changes, because each row
-    /// stores the time and the author of its own creation.
+    /// The rows of keys that were written only once, whose history is the creation note in the row.
     created: OldestFirst<KvRow>,
 }
 
@@ -109,22 +106,16 @@ impl Group {
         self.created.order_by_index();
     }
 
-    /// Returns the time, the index and the key of the oldest KV change that is recorded in `self`.
-    /// When the history grows too large, callers compare these tuples to decide which change to
-    /// drop first.
-    ///
-    /// After `order_by_index` has been called, the time is always 0. The index alone then decides,
-    /// so that a wrong clock has no effect.
+    /// Returns the time, the index and the key of the group's oldest change. After
+    /// `order_by_index`, the time is 0, so that the index alone decides which change is dropped
+    /// first.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
         changed.into_iter().chain(created).min()
     }
 
-    /// To save memory, a key that was written only once stores the record of that write in its own
-    /// row, instead of in a list of changes. If the oldest change in `self` is stored in this way,
-    /// returns the row, which the caller needs in order to drop the change. Otherwise returns
-    /// `None`.
+    /// If the group's oldest change is a creation note, returns the row that carries the note.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
         if Some(age) == self.oldest() {
@@ -138,10 +129,8 @@ impl Group {
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
         self.bytes += new.bytes();
         match old {
-            // `new` replaces `old` as a key's list of changes. So `old` must be taken out of the
-            // set `self.changed`, and its size out of the total `self.bytes`. The set identifies a
-            // list by its oldest change. If that change is the same in both lists, inserting `new`
-            // below overwrites `old`, and only the total needs correcting here.
+            // `self.changed` identifies a list by its oldest change. If that is the same in both
+            // lists, inserting `new` overwrites `old`, and only the size needs correcting.
             Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}
@@ -154,8 +143,7 @@ impl Group {
         self.changed.remove(&list);
     }
 
-    /// Returns the rows of the keys whose whole history is their creation. To save memory, such a
-    /// key has no list of changes, and its row stores the time and author of the creation.
+    /// Returns the rows of the keys whose whole history is the creation note in the row.
     pub fn created(&self) -> impl Iterator<Item = &Arc<KvRow>> {
         self.created.iter()
     }
@@ -185,15 +173,12 @@ fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
     KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
 }
 
-/// A key that was written only once has no list of changes, because its row stores the time and
-/// author of that write. Returns the estimated size of that history, which counts towards the byte
-/// limit as if it were a list.
+/// Returns the size that a row's creation note counts against the limits, as if it were a list.
 fn creation_bytes(row: &KvRow) -> u64 {
     history_bytes(row.key(), first_change(row).as_slice())
 }
 
-/// Builds the history of a key that was written only once, from the creation time and author that
-/// are stored in its row.
+/// Builds the history of a key that was written only once, from the creation note in its row.
 pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
     KeyHistory {
         key: row.key(),
@@ -201,9 +186,7 @@ pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
     }
 }
 
-/// Builds the history record for the write that created a key, from the time and author stored in
-/// the key's row. Returns `None` if the row does not store them. They are kept in the row only for
-/// a key that was written just once, to save allocating a list of changes.
+/// Builds the change that created a key from the row's creation note, if the row has one.
 pub(super) fn first_change(row: &KvRow) -> Option<Change> {
     row.creation.0.get().map(|creation| Change {
         index: row.modify_index,
@@ -212,8 +195,7 @@ pub(super) fn first_change(row: &KvRow) -> Option<Change> {
         wall_ms: creation.wall_ms,
         by: creation.by.clone(),
         before: PreviousState::Absent,
-        // `is_quick` marks a change that closely follows the key's previous change, so that bursts
-        // of changes can be thinned out. No previous change is known here.
+        // Without an earlier change, this one cannot be part of a burst of quick changes.
         is_quick: false,
     })
 }

@@ -72,9 +72,7 @@ pub(super) fn diff(
     let mut differences = Vec::new();
     for name in keys {
         let key = Key::from(*name);
-        // `changed_since_from` and `changed_since_to` hold the rows that keys had at the indexes
-        // `from` and `to`, but only for keys that have changed since. For any other key, use its
-        // current row.
+        // A key that has not changed since an index had its present row at that index.
         let present = || tables.kv.get(&key).cloned();
         let before = changed_since_from
             .get(name)
@@ -122,9 +120,8 @@ fn changed_after<'a>(
             target: target.key.clone(),
         });
     }
-    // The caller wants the values that the keys had at `index`. A restore discards the changes that
-    // were made after the backup was taken. So if `index` lies between a backup and its restore,
-    // those values are unknown.
+    // A restore discards the changes made after its backup was taken, so the values at an index
+    // between the two are unknown.
     if let Some((_, restored_at)) = history
         .restores
         .iter()
@@ -137,10 +134,6 @@ fn changed_after<'a>(
     }
 
     let floor = floor_of(history, target);
-    let too_old = || HistoryError::TooOld {
-        target: target.key.clone(),
-        floor,
-    };
     let mut changed = SortedMap::new();
     let mut has_found_history = false;
     let key_histories = history.of(kv, target);
@@ -153,74 +146,79 @@ fn changed_after<'a>(
         let Some(next) = next else {
             continue;
         };
-        let overwritten = &next.before;
-        // `next` is the key's first recorded change after `index`, and `next.previous` is the index
-        // of the change before it, or 0 if that is unknown. If that earlier change also came after
-        // `index`, the history must have dropped it to save space.
-        let previous_index = next.previous;
-        let has_dropped_change = previous_index > index;
-        let may_have_dropped_change = previous_index == Index(0) && index < floor;
-        let row = match overwritten {
-            // The row that the change `next` overwrote was written at or before `index`. So this is
-            // the row that the key had at `index`.
-            PreviousState::Row(row) if row.modify_index <= index => Some(row.clone()),
-            _ if has_dropped_change => {
-                return Err(HistoryError::ValueDropped {
-                    key: key_history.key.into(),
-                    index,
-                });
-            }
-            _ if may_have_dropped_change => return Err(too_old()),
-            // We want the key's value at `index`. `next` is the key's first recorded change after
-            // `index`, and `row` is what `next` overwrote. The arms above have established that no
-            // change in between is missing from the history.
-            //
-            // The row's modify index can still be above `index`, because the history does not
-            // record writes that leave the value and flags alone, such as acquiring a lock. The row
-            // then still has the value that the key had at `index`.
-            PreviousState::Row(row) => Some(row.clone()),
-            PreviousState::Absent => None,
-            PreviousState::Purged => {
-                return Err(HistoryError::Purged {
-                    key: key_history.key.into(),
-                });
-            }
-        };
+        let row = row_before(next, key_history.key, index, floor, target)?;
         changed.insert(key_history.key, row);
     }
 
-    // If the history is incomplete at `index`, the check below fails the query, because deleted
-    // keys could be missing from the result. A query for a single key can succeed anyway, if that
-    // key's value at `index` is certain. It is certain if the loop above has found the key's
-    // history, or if the key's current row has not been modified after `index`.
+    // A single key's value at `index` is certain if the loop has found the key's history, or if its
+    // present row has not been modified since.
     let is_single_key_known = has_found_history
         || kv
             .get(&target.key)
             .is_some_and(|row| row.modify_index <= index);
-    // The history is complete only after the index `floor`. A key that was deleted before then may
-    // have left no trace, so the result for an older index could lack keys.
+    // A key that was deleted before `floor` may have left no trace, so the result for an older
+    // index could lack keys.
     let may_miss_keys = target.is_prefix || !is_single_key_known;
     if index < floor && may_miss_keys {
-        return Err(too_old());
+        return Err(too_old(target, floor));
     }
     Ok(changed)
+}
+
+/// Returns the row that `key` had at `index`, given `next`, its first recorded change after that
+/// index. Fails if the row was purged, or if a change in between may have been dropped.
+fn row_before(
+    next: &Change,
+    key: &[u8],
+    index: Index,
+    floor: Index,
+    target: &KeyOrPrefix,
+) -> Result<Option<Arc<KvRow>>, HistoryError> {
+    if let PreviousState::Row(row) = &next.before
+        && row.modify_index <= index
+    {
+        return Ok(Some(row.clone()));
+    }
+
+    // If the change before `next` also came after `index`, the history has dropped it.
+    if next.previous > index {
+        return Err(HistoryError::ValueDropped {
+            key: key.into(),
+            index,
+        });
+    }
+    let is_previous_unknown = next.previous == Index(0);
+    if is_previous_unknown && index < floor {
+        return Err(too_old(target, floor));
+    }
+
+    match &next.before {
+        // The row was modified after `index`, but still has the value from then. The history does
+        // not record writes that leave the value and flags alone, such as acquiring a lock.
+        PreviousState::Row(row) => Ok(Some(row.clone())),
+        PreviousState::Absent => Ok(None),
+        PreviousState::Purged => Err(HistoryError::Purged { key: key.into() }),
+    }
+}
+
+fn too_old(target: &KeyOrPrefix, floor: Index) -> HistoryError {
+    HistoryError::TooOld {
+        target: target.key.clone(),
+        floor,
+    }
 }
 
 /// Returns the index after which the KV history knows of every changed key in `target`. If a key
 /// has changed after that index, at least its last change is still recorded. A key that last
 /// changed at or before that index may have been dropped from the history altogether.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
-    // A key prefix can have its own rule for how much history is kept. Each rule has a `floor`, the
-    // index up to which its history may be incomplete. The history of `target` is complete only
-    // above the floors of all rules for prefixes inside it, so collect those rules. Skip the rules
-    // that keep no history at all, because their keys are never reconstructed from the history.
+    // The rules for longer prefixes inside `target` have floors of their own. Skip those that keep
+    // no history, because their keys are not reconstructed from it.
     let rules = history.groups.iter().map(|group| &group.rule);
     let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
-    // This function returns the index after which the history of `target` is complete. An operator
-    // may have set retention limits for a key prefix, and removed them later. The changes that were
-    // discarded under those limits are still missing. So also consider `history.gaps`, which stores
-    // for each such prefix the index up to which changes may be missing.
+    // Changes that were dropped under a rule are still missing after the rule is removed.
+    // `history.gaps` keeps the floors of such rules.
     let gap_floors = history
         .gaps
         .iter()

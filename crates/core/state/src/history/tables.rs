@@ -35,47 +35,35 @@ const QUICK_MS: u64 = 1000;
 const QUICK_KEPT: usize = 5;
 /// The most expired changes that are removed from the KV history while one log entry is applied.
 const EXPIRED_MAX: usize = 256;
-/// A client can attach a reason to a KV write. If the write creates a key and the reason has at
-/// most this many bytes, it is stored in the key's row instead of in a separate history record.
-///
-/// The limit is low because a reason in a row stays in memory as long as the row does, regardless
-/// of the retention limits.
+/// The longest reason for a write that fits in a row's creation note. The limit is low because the
+/// note stays in memory as long as the row does, regardless of the retention limits.
 const NOTE_REASON_BYTES_MAX: usize = 32;
 
 /// The recorded changes of all KV keys. Recording begins only when all servers support it
 /// (`LEVEL_HISTORY`).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryTables {
-    /// The past changes of each KV key. To save memory, a key that was written only once usually
-    /// has no entry here. Instead, the key's `KvRow` in the KV table stores who created the key and
-    /// when (see the module `group`).
+    /// The list of changes of each KV key, except for keys whose history is a creation note in
+    /// their row.
     keys: Tree<ByKey>,
-    /// One element for each key prefix that has its own retention limits, holding the changes to
-    /// which those limits apply. Sorted by prefix, so the empty prefix comes first.
+    /// One group for each retention rule. Sorted by prefix, so the empty prefix comes first.
     pub(super) groups: Arc<Vec<Group>>,
-    /// Each pair says that the history of the keys under a prefix may be incomplete up to an index.
-    /// A pair is added when a prefix's own retention limits are removed, because those limits may
-    /// already have caused old changes to be discarded.
+    /// The prefix and the floor of each removed retention rule. The changes that the rule has
+    /// dropped, up to that index, are still missing.
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
     /// One pair for each restore: the index at which the backup was taken, and the index at which
     /// it was restored. The state of the keys between these two indexes is unknown.
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// A log index that speeds up scans of the KV history.
+    /// Creation notes in rows written after this index are known to be live, so a scan of the
+    /// history skips `has_live_note` for them.
     ///
-    /// A key that was written only once stores the time and author of that write in its own
-    /// `KvRow`. When the history drops that write as too old, the data stays in the row, because
-    /// rows are shared with readers. A scan must therefore call `has_live_note` to find out whether
-    /// the data is still valid. Rows that were written after this index are known to be valid, so a
-    /// scan skips the call for them.
-    ///
-    /// Whenever the history drops or replaces this data for a row that is still in the KV table,
-    /// this index must be raised to at least the row's modify index.
+    /// Whenever the note of a row that is still in the KV table is dropped or replaced, this index
+    /// must be raised to at least the row's modify index.
     notes_dropped_through: Index,
-    /// When the history exceeds its limits, it drops the oldest recorded KV changes first. This is
-    /// true if "oldest" is decided by log index, which a wrong clock cannot disturb. It is false,
-    /// and wall-clock time decides, until all servers support the order by index (`LEVEL_EXPIRY`).
+    /// True if the log index, which a wrong clock cannot disturb, decides which changes are the
+    /// oldest. Wall-clock time decides until all servers support this order (`LEVEL_EXPIRY`).
     is_ordered_by_index: bool,
 }
 
@@ -105,9 +93,7 @@ impl HistoryTables {
         new
     }
 
-    /// Makes the history decide by log index, instead of by wall-clock time, which KV changes are
-    /// the oldest and are dropped first. A wrong clock then cannot affect that choice. This is
-    /// called once all servers support the order by index (`LEVEL_EXPIRY`).
+    /// Makes the log index, instead of wall-clock time, decide which changes are dropped first.
     pub fn order_by_index(&mut self) {
         if !self.is_ordered_by_index {
             self.is_ordered_by_index = true;
@@ -135,18 +121,16 @@ impl HistoryTables {
         by: Authorship,
         keys: &KeyChanges,
     ) {
-        // `by` is the author and the reason of this write. The loop moves it into `self.last_by`
-        // when it records its first change, so that all changes of the write share one allocation.
+        // The first recorded change moves the authorship into `self.last_by`, so that all changes
+        // of the write share one allocation.
         let mut pending_by = Some(by);
         let has_age_clock = ages.is_some();
         for (before, after) in keys {
             let Some(key) = before.as_ref().or(after.as_ref()).map(|row| row.key()) else {
                 continue;
             };
-            // If the key had been written only once, the time and author of that write are stored
-            // in its old row, `before`. Move them into a separate list of changes, or they would be
-            // lost with that row. Every write replaces the row, so this is needed even if the key's
-            // value has stayed the same.
+            // A creation note would be lost with the old row, so move it to a list. Every write
+            // replaces the row, even if the key's value stays the same.
             if let Some(row) = before {
                 self.convert_to_list(row);
             }
@@ -163,14 +147,12 @@ impl HistoryTables {
             if last.is_some_and(|last| last.index == index) {
                 continue;
             }
-            // Each change stores the index of the key's previous change, so that a query can tell
-            // when a change in between has been dropped. The index is 0 if no previous change is
-            // known.
+            // The index of the key's previous change, or 0 if none is known, lets a query tell when
+            // a change in between has been dropped.
             let previous = last.map(|last| last.index).unwrap_or_default();
             let is_quick =
                 last.is_some_and(|last| pause_ms(last.wall_ms, wall_ms, has_age_clock) < QUICK_MS);
-            let mut changes = Changes::with_capacity(recorded.len() + 1);
-            changes.extend(recorded.iter().cloned());
+            let mut changes = copy_with_room_for_one(recorded);
 
             if let Some(by) = pending_by.take() {
                 self.set_last_author(by);
@@ -198,9 +180,8 @@ impl HistoryTables {
         }
     }
 
-    /// Drops the oldest changes until each configured key prefix is within its limits of size and
-    /// age. Then drops more until the total size is within the overall limit, which is the one
-    /// configured for the empty prefix.
+    /// Drops the oldest changes until each group is within its limits of size and age. Then drops
+    /// more until the total size is within the limit of the rule for the empty prefix.
     fn enforce_limits(&mut self, wall_ms: u64, ages: Option<RowAges<'_>>) {
         let age_ms = |(date_ms, index, _): Age<'_>| match ages {
             Some(ages) => ages.age_ms(index),
@@ -240,8 +221,8 @@ impl HistoryTables {
         Some(group_index)
     }
 
-    /// Each element of `self.groups` holds the recorded KV changes for one key prefix that has its
-    /// own retention limits. This drops the oldest change from the element at `group_index`.
+    /// Drops the oldest change of a group, which is either a creation note or the first change in
+    /// the list of a key.
     fn drop_oldest_of_group(&mut self, group_index: usize) {
         let Some(group) = Arc::make_mut(&mut self.groups).get_mut(group_index) else {
             return;
@@ -249,10 +230,6 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
-        // Drop the oldest recorded KV change under this key prefix. The change is stored in one of
-        // two places. If it created a key that has not been written since, it may be in the key's
-        // own row, which `oldest_created` then returns. Otherwise, it is the first element of the
-        // key's list of changes.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             self.notes_dropped_through = self.notes_dropped_through.max(index);
@@ -262,9 +239,8 @@ impl HistoryTables {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
             self.put(list);
-            // The code above has dropped the key's oldest change, but newer changes remain. So
-            // return without raising `floor`. That field only marks the index up to which whole
-            // keys may be missing from the history, and this key is still there.
+            // The key keeps its newer changes, so leave the rule's floor alone. The floor only
+            // marks the index up to which whole keys may be missing from the history.
             return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
@@ -272,8 +248,7 @@ impl HistoryTables {
         group.rule.floor = group.rule.floor.max(index);
     }
 
-    /// Stores the past changes of one key, replacing any that were stored before. This updates both
-    /// `keys` and the per-prefix bookkeeping in `groups`.
+    /// Stores or replaces the list of changes of one key, both in `keys` and in the key's group.
     fn put(&mut self, list: ChangeList) {
         let Some(group) = group_of(&mut self.groups, &list.key) else {
             return;
@@ -295,12 +270,8 @@ impl HistoryTables {
                 return;
             }
         }
-        // The key's history is about to be stored as the list `changes`. But the key's row may
-        // still hold an older record, the time and author of the key's creation. That record cannot
-        // be erased, because the row is shared with readers.
-        //
-        // A scan of the history checks whether such a record is obsolete only for rows up to the
-        // index `notes_dropped_through`. So raise that index to cover this row.
+        // The list supersedes the row's creation note, which cannot be erased because readers share
+        // the row. Raise `notes_dropped_through`, so that scans check whether the note is live.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             self.convert_to_list(row);
@@ -311,12 +282,9 @@ impl HistoryTables {
         });
     }
 
-    /// Tries to store the time and the author of `change` in `row`, the current row of the changed
-    /// key. That saves allocating a separate history record for the key. Returns true on success.
-    ///
-    /// This requires that `change` created the key, and that the key has not been written since.
-    /// The reason that the client gave for the write must also fit in `NOTE_REASON_BYTES_MAX`
-    /// bytes.
+    /// Tries to store `change` as the creation note of `row`, and returns true on success. The
+    /// change must have created the key, be its last write, and have a reason of at most
+    /// `NOTE_REASON_BYTES_MAX` bytes.
     fn try_note_creation(row: &KvRow, change: &Change) -> bool {
         let Change {
             index,
@@ -335,15 +303,14 @@ impl HistoryTables {
             wall_ms: change.wall_ms,
             by: change.by.clone(),
         };
-        // `row.creation` can be set only once. If it already holds a different time or author,
-        // return false, so that the caller stores the change in a separate list instead.
+        // A note can be set only once. If the row already has a different one, the change needs a
+        // list.
         let stored = row.creation.0.get_or_init(|| creation.clone());
         *stored == creation
     }
 
-    /// Prepares a key's history for recording a second change. A key that was written only once has
-    /// no list of changes, because `row` itself stores who created it and when. This builds the
-    /// list from that data. It does nothing if the key's history is not stored in `row`.
+    /// Replaces the row's creation note, if it is live, by a list to which more changes can be
+    /// added.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
         if self.has_live_note(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
@@ -353,12 +320,8 @@ impl HistoryTables {
         }
     }
 
-    /// Returns true if `row` itself holds the valid history of its key.
-    ///
-    /// A key that was written only once stores the time and author of that write in its row. The
-    /// history may later drop that write as too old, or move it to a separate list. The data then
-    /// stays in the row, because rows are shared with readers. So this also checks that the row is
-    /// still in the history's set of valid rows.
+    /// True if `row` has a creation note that is still the history of its key. A note that was
+    /// dropped or moved to a list stays in the row, because rows are shared with readers.
     fn has_live_note(&self, row: &Arc<KvRow>) -> bool {
         has_creation_note(row)
             && self
@@ -447,20 +410,16 @@ impl HistoryTables {
             .map(|group| &group.rule.prefix)
     }
 
-    /// Call this after restoring a backup, with the KV history from before the restore in
-    /// `earlier`. If `earlier` was configured to record no history for some keys, this disables
-    /// recording for those keys in `self` too. Otherwise, the settings in the backup could enable
-    /// it again.
+    /// Turns the history off for the keys for which it was off in `earlier`, the history from
+    /// before a restore. Otherwise, the rules in the backup could turn it on again.
     pub fn keep_off(&mut self, index: Index, earlier: &Self) {
         let rule_prefixes: Vec<_> = self
             .groups
             .iter()
             .map(|group| group.rule.prefix.clone())
             .collect();
-        // If the KV history was disabled for a prefix before a restore, it must stay disabled
-        // afterwards. Suppose that it was disabled for `a/`, and that the backup enables it for
-        // `a/b/`. Disabling it for `a/` is not enough, because the setting of the longer prefix
-        // wins. So find prefixes like `a/b/`, and disable the history for them as well.
+        // Turning the history off for `a/` is not enough if the backup has a rule for `a/b/`,
+        // because the longer prefix wins. So turn it off for such prefixes as well.
         let overriding = rule_prefixes
             .iter()
             .filter(|prefix| earlier.is_off(&prefix.0));
@@ -490,7 +449,7 @@ impl HistoryTables {
 
     pub fn has_old_values(&self, target: &KeyOrPrefix) -> bool {
         self.lists(target)
-            .flat_map(|history| &history.changes)
+            .flat_map(|list| &list.changes)
             .any(Change::has_value)
     }
 
@@ -506,13 +465,13 @@ impl HistoryTables {
             .cloned()
             .collect();
         let count = found.len();
-        for mut history in found {
-            for change in &mut history.changes {
+        for mut list in found {
+            for change in &mut list.changes {
                 if change.has_value() {
                     change.before = PreviousState::Purged;
                 }
             }
-            self.put(history);
+            self.put(list);
         }
         count
     }
@@ -524,9 +483,8 @@ impl HistoryTables {
         let was_off = earlier.limits.changes == 0;
         let floor = if was_off { index } else { earlier.floor };
 
-        // Each key's history is filed in `groups` under the longest configured prefix that matches
-        // the key. Adding or removing a prefix can change where it belongs. So remove the affected
-        // histories here, and insert them again below.
+        // Adding or removing a rule can move keys to another group. So take their histories out
+        // here, and put them back below.
         let target = KeyOrPrefix::prefix(prefix.clone());
         let moved_lists = self.take_lists(&target, &earlier.prefix);
         let moved_rows = self.take_noted_rows(&target, &earlier.prefix);
@@ -548,30 +506,32 @@ impl HistoryTables {
             None => {}
         }
 
-        // The retention limits for `prefix` have just changed, and the histories of the affected
-        // keys were taken out into `moved_rows` and `moved_lists` beforehand. Put those histories
-        // back, trimmed to the number of changes that a key may keep. If that number is 0, discard
-        // them instead.
+        self.put_back(prefix, &moved_rows, moved_lists);
+    }
+
+    /// Puts back the histories that `set_rule` took out, trimmed to the rule that now applies to
+    /// `prefix`. Discards them if that rule keeps no changes.
+    fn put_back(&mut self, prefix: &Key, noted_rows: &[Arc<KvRow>], lists: Vec<ChangeList>) {
         let changes_max = self.rule_of(&prefix.0).limits.changes as usize;
         if changes_max == 0 {
-            for row in &moved_rows {
+            for row in noted_rows {
                 self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
             }
             return;
         }
         if let Some(group) = group_of(&mut self.groups, &prefix.0) {
-            for row in &moved_rows {
+            for row in noted_rows {
                 group.put_created(row);
             }
         }
-        for mut list in moved_lists {
+        for mut list in lists {
             keep_newest(&mut list.changes, changes_max);
             self.put(list);
         }
     }
 
-    /// Removes and returns the lists of past changes for the keys that match `target`. A key is
-    /// included only if its retention limits come from the prefix `rule_prefix`.
+    /// Removes and returns the lists of the keys that match `target` and fall under the rule for
+    /// `rule_prefix`.
     fn take_lists(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<ChangeList> {
         let lists: Vec<ChangeList> = self
             .lists(target)
@@ -587,10 +547,8 @@ impl HistoryTables {
         lists
     }
 
-    /// A key that was written only once stores its whole history in its KV row, and each retention
-    /// rule has a set of those rows. This removes the rows that match `target` from the set of the
-    /// rule for `rule_prefix`. It returns them, so that the caller can add them to the set of
-    /// another rule.
+    /// Removes and returns the rows with live creation notes that match `target` and fall under the
+    /// rule for `rule_prefix`.
     fn take_noted_rows(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &rule_prefix.0) {
@@ -602,14 +560,9 @@ impl HistoryTables {
         rows
     }
 
-    /// Records in `self.gaps` that changes to the keys under `prefix` may be missing from the
-    /// history, if they were made at or before the index `floor`.
-    ///
-    /// Call this when removing the retention rule for `prefix`. The rule is what normally stores
-    /// `floor`, so without this call the history would appear to be complete.
-    ///
-    /// If `self.gaps` grows too long, its two oldest entries are merged into one that applies to
-    /// all keys.
+    /// Keeps the `floor` of a removed rule, so that the history under `prefix` does not appear to
+    /// be complete. If there are too many gaps, the two oldest are merged into one that covers all
+    /// keys.
     fn add_gap(&mut self, prefix: Key, floor: Index) {
         let gaps = Arc::make_mut(&mut self.gaps);
         gaps.push((prefix, floor));
@@ -676,10 +629,9 @@ impl HistoryTables {
             .gaps
             .iter()
             .map(|(prefix, floor)| HistoryRow::Gap(prefix.clone(), *floor));
-        let changes = self.keys.iter().flat_map(|ByKey(history)| {
-            let key = Key::from(&*history.key);
-            history
-                .changes
+        let changes = self.keys.iter().flat_map(|ByKey(list)| {
+            let key = Key::from(&*list.key);
+            list.changes
                 .iter()
                 .map(move |change| HistoryRow::Change(key.clone(), change.clone()))
         });
@@ -713,10 +665,8 @@ impl HistoryTables {
                 let is_next = self.groups.last().map_or(rule.prefix.is_empty(), |last| {
                     last.rule.prefix < rule.prefix && self.groups.len() < RULES_MAX
                 });
-                // This record from a snapshot or backup sets the retention limits for a key prefix.
-                // Each recorded KV change is filed under its limits as it is loaded, so all limits
-                // must come before the first change. Refuse the record if a change has been loaded
-                // already.
+                // Each change is filed under its rule as it is loaded, so all rules must come
+                // before the first change.
                 let has_changes = self.bytes() > 0;
                 if !is_next || has_changes || rule.limits.changes > CHANGES_MAX {
                     return false;
@@ -745,8 +695,7 @@ impl HistoryTables {
             return false;
         }
 
-        let mut changes = Changes::with_capacity(recorded.len() + 1);
-        changes.extend(recorded.iter().cloned());
+        let mut changes = copy_with_room_for_one(recorded);
         if let Some(last_by) = &self.last_by
             && *last_by == change.by
         {
@@ -774,6 +723,12 @@ fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
     }
 }
 
+fn copy_with_room_for_one(recorded: &[Change]) -> Changes {
+    let mut changes = Changes::with_capacity(recorded.len() + 1);
+    changes.extend(recorded.iter().cloned());
+    changes
+}
+
 /// Trims a key's history, after a change was appended, to its newest `changes_max` changes.
 ///
 /// A runaway script must not push all older values out of the history. So of a burst of changes
@@ -795,15 +750,13 @@ fn keep_newest(changes: &mut Changes, changes_max: usize) {
     changes.drain(..changes.len().saturating_sub(changes_max));
 }
 
-/// True if `row` stores the time and the author of its key's creation. That data stays in the row
-/// even after it has expired from the KV history. To find out whether it is still valid, use
-/// `has_live_note` instead.
+/// True if `row` has a creation note, even one that the history has dropped (see `has_live_note`).
 fn has_creation_note(row: &KvRow) -> bool {
     row.creation.0.get().is_some()
 }
 
-/// Returns the element of `groups` whose retention limits apply to `key`. That is the one with the
-/// longest matching prefix.
+/// Returns the group whose rule applies to `key`, which is the one with the longest matching
+/// prefix.
 fn group_of<'a>(groups: &'a mut Arc<Vec<Group>>, key: &[u8]) -> Option<&'a mut Group> {
     Arc::make_mut(groups)
         .iter_mut()

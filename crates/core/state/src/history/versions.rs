@@ -24,10 +24,8 @@ use crate::store::Tables;
 pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 /// A list of versions is cut off before the total size of its values exceeds this limit.
 const VALUES_BYTES_MAX: usize = 16 << 20;
-/// A placeholder for the value that a key had in some past version. The history stores each old
-/// value with the change that overwrote it, so the real value is filled in later, from that change
-/// or from the key's current row. If the history has dropped that change, the placeholder remains,
-/// and the value is reported as unavailable.
+/// The placeholder for a version's value until the next change, or the key's current row, supplies
+/// it. If the history has dropped that change, the value is reported as unavailable.
 const VALUE_UNKNOWN: PreviousState = PreviousState::Purged;
 
 /// A search for at most `limit` versions whose index is between `after` and `before`, exclusive.
@@ -60,9 +58,9 @@ impl<'a> Search<'a> {
             .iter()
             .flat_map(|history| versions_of(tables, history))
             .collect();
-        // If the query is for a single key that exists but has no recorded changes, list the key's
-        // current value as its only version. No ACL check is needed here, because `may_ask_history`
-        // has already refused the query if the caller may not read this key.
+        // A single key without recorded changes has its current value as its only version. No ACL
+        // check is needed, because `may_ask_history` has already refused a caller that may not read
+        // the key.
         if !target.is_prefix
             && histories.is_empty()
             && let Some(row) = tables.kv.get(&target.key)
@@ -82,22 +80,15 @@ impl<'a> Search<'a> {
         versions
     }
 
-    /// Finds the recently changed keys in `journal`, the server's buffer of its latest changes.
-    /// This is a shortcut that avoids scanning the history of every key. `now` is the current
-    /// index.
-    ///
-    /// Returns `None` if the buffer does not reach back far enough, or if the shortcut is unlikely
-    /// to save work for this search. The caller then scans the history instead.
+    /// Finds the recently changed keys in the journal, which avoids scanning the history of every
+    /// key. Returns `None` if the journal does not reach back far enough, or is unlikely to save
+    /// work.
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let covers_all_keys = self.target.key.is_empty();
         let has_lower_bound = self.after > Index(0);
-        // `journal` holds only the latest changes. Reading it is faster than scanning the history
-        // of every key, but helps only if the requested versions are all among those changes. That
-        // is likely if the client asks about all keys, because `self.limit` changed keys are then
-        // soon found. It is also likely if the client wants only the versions after an index
-        // (`self.after`).
-        //
-        // A request for a single key needs no scan, and so gains nothing from the journal.
+        // The journal helps only if it holds all wanted versions. That is likely for a search of
+        // all keys, which soon finds `limit` of them, and for a search after an index. A single key
+        // needs no scan anyway.
         let is_worthwhile = self.target.is_prefix && (covers_all_keys || has_lower_bound);
         let includes_newest = now < self.before;
         if !is_worthwhile || !includes_newest {
@@ -109,11 +100,9 @@ impl<'a> Search<'a> {
         let mut oldest_found = now;
         // The journal yields the newest change first.
         for change in journal.after(position, &[FeedTopic::Prefix(self.target.key.clone())]) {
-            // The client wants only the newest `self.limit` changes. Each key in `found`
-            // contributes at least one change, at the index `oldest_found` or later. So once
-            // `found` holds `self.limit` keys, no change before `oldest_found` can be in the
-            // result, and we can stop. A change at exactly that index can still qualify, because
-            // ties are broken by key name.
+            // Each key in `found` has a version at `oldest_found` or later, so with `limit` keys no
+            // older change can be in the result. A change at exactly that index can, because ties
+            // are broken by key name.
             if found.len() >= self.limit && change.index < oldest_found {
                 return Some(found.into_values().collect());
             }
@@ -127,10 +116,8 @@ impl<'a> Search<'a> {
             let Some(history) = self.tables.history.get(key, self.tables.kv.find(key)) else {
                 continue;
             };
-            // `found` collects the most recently changed keys, so add each key only at the newest
-            // change that its history has recorded. Comparing with the history is necessary because
-            // `journal` also lists writes that left the value as it was, and those create no new
-            // version of the key.
+            // Add a key only at the newest change in its history. The journal also lists writes
+            // that left the value as it was, and those create no version.
             let is_last_change = history
                 .changes
                 .last()
@@ -227,9 +214,8 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
     for change in history.changes.iter() {
         match (versions.last_mut(), replaced(change)) {
             (Some(last), Some((index, value))) if last.index == index => last.value = value,
-            // `change` overwrote an earlier value of the key, but the history has no record of the
-            // write that stored that value. List the earlier value anyway, without a time or an
-            // author.
+            // The history has no record of the write that stored the replaced value, so list that
+            // version without a time or an author.
             (_, Some((index, value))) => {
                 versions.push(Version {
                     key: key.clone(),

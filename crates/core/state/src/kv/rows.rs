@@ -47,8 +47,7 @@ pub struct Lock {
     pub lock_index: u64,
 }
 
-/// The offset at which the flags end within a row's attributes. The lock index and the session
-/// follow them.
+/// The offsets at which the flags, the lock index and the session end within a row's attributes.
 const FLAGS_END: u8 = 8;
 const LOCK_INDEX_END: u8 = 16;
 const SESSION_END: u8 = 32;
@@ -91,7 +90,7 @@ impl KvRow {
 
     /// The key's value. An empty value is not distinguished from a missing one.
     pub fn value(&self) -> &[u8] {
-        let (_, value) = self.after_key();
+        let (_, value) = self.attributes_and_value();
         value
     }
 
@@ -143,8 +142,8 @@ impl KvRow {
         }
     }
 
-    /// The id of the namespace and partition, followed by the key. The table sorts its rows by
-    /// these bytes.
+    /// The tenancy (namespace and partition) followed by the key. The table is sorted by these
+    /// bytes.
     #[inline]
     fn full_key(&self) -> &[u8] {
         self.bytes
@@ -163,14 +162,14 @@ impl KvRow {
     /// `end` is the offset at which the wanted field ends within that section. Returns `None` if
     /// the field is not stored.
     fn attribute<const BYTES: usize>(&self, end: u8) -> Option<[u8; BYTES]> {
-        let (attributes, _) = self.after_key();
+        let (attributes, _) = self.attributes_and_value();
         let up_to_field_end = attributes.get(..usize::from(end))?;
         up_to_field_end.last_chunk::<BYTES>().copied()
     }
 
     /// Splits the bytes that follow the key into the attributes and the value.
     #[inline]
-    fn after_key(&self) -> (&[u8], &[u8]) {
+    fn attributes_and_value(&self) -> (&[u8], &[u8]) {
         let Some([attributes_len, rest @ ..]) = self.bytes.get(self.key_end()..) else {
             return (&[], &[]);
         };
@@ -183,7 +182,7 @@ impl KvRow {
 #[expect(clippy::expect_used, reason = "the size of an entry limits a key")]
 fn pack(tenancy: &[u8], key: &[u8], flags: u64, lock: Lock, value: &[u8]) -> Box<[u8]> {
     let key_end = OFFSET_BYTES + TENANCY_BYTES + key.len();
-    let attribute_bytes = if lock.session.is_some() {
+    let attributes_len = if lock.session.is_some() {
         SESSION_END
     } else if lock.lock_index != 0 {
         LOCK_INDEX_END
@@ -193,15 +192,16 @@ fn pack(tenancy: &[u8], key: &[u8], flags: u64, lock: Lock, value: &[u8]) -> Box
         0
     };
 
-    let mut bytes = Vec::with_capacity(key_end + 1 + usize::from(attribute_bytes) + value.len());
+    let value_start = key_end + size_of::<u8>() + usize::from(attributes_len);
+    let mut bytes = Vec::with_capacity(value_start + value.len());
     bytes.extend_from_slice(&u32::try_from(key_end).expect("a short key").to_ne_bytes());
     bytes.extend_from_slice(tenancy);
     bytes.extend_from_slice(key);
-    bytes.push(attribute_bytes);
-    if attribute_bytes >= FLAGS_END {
+    bytes.push(attributes_len);
+    if attributes_len >= FLAGS_END {
         bytes.extend_from_slice(&flags.to_ne_bytes());
     }
-    if attribute_bytes >= LOCK_INDEX_END {
+    if attributes_len >= LOCK_INDEX_END {
         bytes.extend_from_slice(&lock.lock_index.to_ne_bytes());
     }
     if let Some(SessionId(session)) = lock.session {
@@ -288,9 +288,8 @@ pub struct KvTables {
     pub(crate) held: Set<(SessionId, Key)>,
     /// The index of the newest change of the whole table, deletions included.
     pub(crate) index: Index,
-    /// The lowest index that a query for a key prefix may report in `X-Consul-Index`. Such a query
-    /// takes the tombstones of deleted keys into account. When a tombstone is removed, this field
-    /// rises to the tombstone's index, so that the reported index does not go backwards.
+    /// The lowest `X-Consul-Index` that a query for a key prefix may report. It rises to the index
+    /// of each reaped tombstone, so that the reported index does not go backwards.
     pub(crate) floor: Index,
     /// The total size that the rows take in a backup.
     pub(crate) backup_bytes: BackupBytes,
@@ -337,9 +336,8 @@ impl KvTables {
     pub(crate) fn scan(&self, prefix: &Key) -> impl Iterator<Item = &Arc<KvRow>> + use<'_> {
         let first = full_key(prefix.as_bytes());
         let rows = self.rows.starting_at(first.as_slice()).map(|item| &item.0);
-        // Prefetch the upcoming rows. The result of `key_end` is not used. The method is called
-        // only because it reads both the `KvRow` and its separately allocated bytes, which pulls
-        // them into the processor's cache.
+        // `key_end` is called only because it reads both the `KvRow` and its separately allocated
+        // bytes, which pulls the upcoming rows into the processor's cache.
         let rows = read_ahead(rows, |row| row.key_end());
         rows.take_while(move |row| row.full_key().starts_with(&first))
     }
@@ -389,8 +387,8 @@ impl KvTables {
         }
         let best_match = prefix.as_bytes().get(..shared_len).unwrap_or_default();
         let second_best_len = self.longest_match_outside(best_match, prefix.as_bytes());
-        // A blocking query will watch the prefix that is returned here. Keep it at least one byte
-        // long, because the empty prefix would wake the query for every write to the KV store.
+        // Keep at least one byte, because a blocking query on the empty prefix wakes for every
+        // write.
         Key(prefix.0.slice(..second_best_len.max(1)))
     }
 
@@ -466,11 +464,8 @@ impl KvTables {
         }
     }
 
-    /// Inserts a row, and returns the row that it replaced.
-    ///
-    /// This does not update `self.index`, the index of the table's newest change, because the
-    /// method is also used to load old rows from snapshots and backups. A caller that makes a new
-    /// write must set that field itself.
+    /// Inserts a row, and returns the row that it replaced. A caller that makes a new write must
+    /// set the table's `index` itself, because this also loads old rows from snapshots and backups.
     pub(crate) fn put(&mut self, row: Arc<KvRow>) -> Option<Arc<KvRow>> {
         let old = self.rows.insert(KvItem(row.clone())).map(|old| old.0);
         self.backup_bytes.add(&row);

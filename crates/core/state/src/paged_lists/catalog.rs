@@ -50,19 +50,20 @@ const NODE_ITSELF: &str = "";
 pub(super) struct Listing<'a> {
     tables: &'a CatalogTables,
     query: &'a ListQuery,
+    /// Decides which rows the caller's ACL token may read.
     permissions: &'a RowFilter<'a>,
     search: Search,
     /// Limits the work that the query's filter may do.
     budget: Budget,
     /// The worst check of every node and instance that has a failing check, grouped by node. After
     /// `add_failing_sidecars`, the checks of an instance include those of its sidecars.
-    failing: SortedMap<&'a NodeName, Failing<'a>>,
+    failing: SortedMap<&'a NodeName, NodeFailures<'a>>,
     /// True if the token may read every node and service.
     shows_whole_catalog: bool,
 }
 
 /// The worst failing checks on one node, by instance id. The empty id stands for the node itself.
-type Failing<'a> = SortedMap<&'a str, &'a CheckRow>;
+type NodeFailures<'a> = SortedMap<&'a str, &'a CheckRow>;
 
 /// A row that matches the query, with the properties by which the list is sorted.
 struct Found<T> {
@@ -78,7 +79,7 @@ impl<'a> Listing<'a> {
         query: &'a ListQuery,
         permissions: &'a RowFilter<'a>,
     ) -> Self {
-        let mut failing: SortedMap<_, Failing<'a>> = SortedMap::new();
+        let mut failing: SortedMap<_, NodeFailures<'a>> = SortedMap::new();
         for (node, row) in tables.failing_checks() {
             let worst = failing
                 .entry(node)
@@ -133,8 +134,7 @@ impl<'a> Listing<'a> {
                 .values()
                 .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)))
                 .filter(|(row, _)| permissions.shows_instance(row));
-            // For each service instance whose sidecar proxies have failing checks, find the worst
-            // of those checks. Worse health sorts lower, so `keep_lowest_by` keeps the worst one.
+            // Keep the worst failing sidecar check for each instance. Worse health sorts lower.
             let sidecars =
                 Sidecars::new(failing_instances).keep_lowest_by(|check| health(Some(check)));
             if sidecars.is_empty() {
@@ -149,9 +149,8 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// When listing services, sidecar proxies are shown as part of the service that they proxy.
-    /// Returns true if the service `name` therefore needs no entry of its own. That is the case if
-    /// all its instances are sidecars, and all the services that they proxy are listed.
+    /// Returns true if the service `name` needs no row of its own, because all its instances are
+    /// sidecars, and all the services that they proxy are listed.
     fn is_shown_with_destinations(&self, name: &ServiceName) -> bool {
         let mut last_destination = None;
         for row in self.tables.instances(name) {
@@ -209,9 +208,8 @@ impl<'a> Listing<'a> {
     fn found_services(&self) -> impl Iterator<Item = Found<&'a ServiceName>> {
         let ListQuery { node, service, .. } = self.query;
         let lists_everything = node.is_none() && service.is_none() && !self.is_narrowed();
-        // A token may see an instance only if it may read both the service and the instance's node.
-        // `all_services` is a fast path that does not check the permissions for nodes, so use it
-        // only if the token may read every node.
+        // The fast path `all_services` does not check the permissions for nodes, which seeing an
+        // instance requires. So use it only if the token may read every node.
         let services = if lists_everything && self.permissions.shows_all(Resource::Node) {
             self.all_services()
         } else {
@@ -410,35 +408,14 @@ impl<'a> Listing<'a> {
     pub fn checks(&self) -> Option<Page<ListedCheck>> {
         let nodes = self.selected_nodes();
         let service = self.query.service.as_ref().map(ServiceName::folded);
-        let is_for_service = |row: &CheckRow| {
-            let is_node_check = row.service_id.is_empty();
-            is_node_check
-                || service
-                    .as_ref()
-                    .is_none_or(|service| row.service_name.folded() == *service)
-        };
-        let wants_flapping = self.query.status == Some(StatusSelection::Flapping);
-        let skips_passing = nodes.is_none() && self.only_counts_passing();
+        let skips_passing = nodes.is_none() && self.can_skip_passing();
 
         let rows = match &nodes {
             Some(nodes) => section(nodes.iter().flat_map(|node| self.tables.checks_on(node))),
             None if skips_passing => section(self.tables.failing_checks().map(|(_, row)| row)),
             None => section(self.tables.checks.iter()),
         };
-        let rows = rows.filter(|row| {
-            if !is_for_service(row) {
-                return false;
-            }
-            if !self.shows_whole_catalog && !self.permissions.shows_check(row) {
-                return false;
-            }
-            if wants_flapping && !row.changes.is_flapping(self.query.now_s) {
-                return false;
-            }
-            self.search
-                .accepts([row.id.as_str(), &row.name, &row.output])
-                && self.passes_filter(row)
-        });
+        let rows = rows.filter(|row| self.is_listed_check(row, service.as_ref()));
         let found = rows.map(|row| Found {
             is_exact: self.search.is_exact_match(row.id.as_str()),
             health: health(Some(row)),
@@ -447,11 +424,30 @@ impl<'a> Listing<'a> {
 
         let mut page = self.page(found, |row, _| self.describe_check(row, OUTPUT_BYTES_MAX))?;
         if skips_passing {
-            // To save time, only the failing checks were passed to `self.page`, so it has counted
-            // no passing checks. Compute their number from the sizes of the tables instead.
+            // `page` saw only the failing checks, so count the passing ones from the sizes of the
+            // tables.
             page.counts.passing = self.tables.checks.len() - self.tables.failing.len();
         }
         Some(page)
+    }
+
+    /// Returns true if a check matches the query, and the token may read it. `service` is the
+    /// lower-case name of the query's service, which does not restrict node-level checks.
+    fn is_listed_check(&self, row: &CheckRow, service: Option<&ServiceName>) -> bool {
+        let is_node_check = row.service_id.is_empty();
+        if !is_node_check && service.is_some_and(|name| row.service_name.folded() != *name) {
+            return false;
+        }
+        if !self.shows_whole_catalog && !self.permissions.shows_check(row) {
+            return false;
+        }
+        let wants_flapping = self.query.status == Some(StatusSelection::Flapping);
+        if wants_flapping && !row.changes.is_flapping(self.query.now_s) {
+            return false;
+        }
+        self.search
+            .accepts([row.id.as_str(), &row.name, &row.output])
+            && self.passes_filter(row)
     }
 
     /// Returns the nodes to which the query's `node` and `service` restrict a list of checks, or
@@ -470,14 +466,9 @@ impl<'a> Listing<'a> {
         Some(nodes.collect_set())
     }
 
-    /// Returns true if the query can be answered without reading the healthy nodes, instances or
-    /// checks.
-    ///
-    /// A response says how many rows are healthy, even if the query lists only the unhealthy ones.
-    /// For such a query, the healthy rows can be counted by subtracting the unhealthy ones from the
-    /// size of the table. That gives the right count only if neither ACLs nor a search hide any
-    /// rows.
-    fn only_counts_passing(&self) -> bool {
+    /// Returns true if the query lists only failing rows, and the passing ones can be counted from
+    /// the size of the table. That count is right only if neither ACLs nor a search hide any rows.
+    fn can_skip_passing(&self) -> bool {
         use StatusSelection::{Failing, Only};
         let lists_only_failing = matches!(
             self.query.status,
@@ -505,10 +496,8 @@ impl<'a> Listing<'a> {
         } in found
         {
             counts.add(health);
-            match self.query.status {
-                Some(StatusSelection::Only(only)) if health != only => continue,
-                Some(StatusSelection::Failing) if health == Health::Passing => continue,
-                _ => {}
+            if !self.wants_health(health) {
+                continue;
             }
             total += 1;
             // Exact matches of the search sort first, because `false` is less than `true`. Ties are
@@ -532,6 +521,15 @@ impl<'a> Listing<'a> {
             return None;
         }
         Some(page)
+    }
+
+    /// Returns true if the query's `status` lets rows with this health be listed.
+    fn wants_health(&self, health: Health) -> bool {
+        match self.query.status {
+            Some(StatusSelection::Only(only)) => health == only,
+            Some(StatusSelection::Failing) => health != Health::Passing,
+            _ => true,
+        }
     }
 
     /// Returns the instances that the query selects, of one service or of all services. They are
@@ -560,14 +558,11 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// Returns the service instances that might match the query. Normally these are all instances.
-    /// But if the filter accepts only certain service names, and the token may read everything,
-    /// only the instances of those services are returned.
+    /// Returns all instances, or only those of the services that the query's filter names.
     ///
-    /// That shortcut is unsafe for a restricted token. The response is flagged as "filtered by
-    /// ACLs" whenever the scan meets an instance that the token may not read. If only the named
-    /// services were scanned, the flag would tell the caller that a hidden service with such a name
-    /// exists.
+    /// The shortcut needs a token that may read everything. A response is flagged as "filtered by
+    /// ACLs" when the scan meets a hidden instance, so scanning only the named services would
+    /// reveal that a hidden service with such a name exists.
     fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
         let tables = self.tables;
         let possible_names = match &self.query.filter {

@@ -28,8 +28,7 @@ pub struct NodeReport {
     pub listeners: Vec<Listener>,
 }
 
-/// The latest report from one node, as the leader keeps it in memory. The report says how far the
-/// node has got in copying KV values to its files and programs.
+/// The latest report from one node, as the leader keeps it in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct HeldReport {
     pub report: Arc<NodeReport>,
@@ -87,17 +86,14 @@ impl HeldReport {
 pub struct Follower {
     pub node: NodeName,
     pub is_down: bool,
-    /// True if one of the node's health checks is critical. This is needed only for choosing the
-    /// nodes that try new KV values first. So it is filled in only in the answer to
-    /// `PushQuery::Followers`, and is false elsewhere.
+    /// True if one of the node's health checks is critical. It is filled in only for
+    /// `PushQuery::Followers`, to choose the nodes that try new values first.
     pub is_critical: bool,
-    /// The KV prefixes whose values this node writes to local files or passes to programs. The map
-    /// includes only the prefixes that overlap the prefix which the caller asked about. The value
-    /// of each entry is the index of the newest change to a key in that overlap.
+    /// The node's synced prefixes that overlap the prefix which the caller asked about, each with
+    /// the index of the newest change to a key in that overlap.
     pub prefixes: SortedMap<Key, Index>,
-    /// The ids of all rollouts that are still running. A rollout lets some nodes try new KV values
-    /// before they are written to the KV store. If a node reports that it uses values from a
-    /// rollout that is not in this list, the node is out of date.
+    /// The ids of all running rollouts. A node that uses the values of any other rollout is out of
+    /// date.
     pub running: Vec<Index>,
 }
 
@@ -125,34 +121,21 @@ impl Follower {
     }
 }
 
-/// The state of the KV store that a node's files and programs must reflect for the node to count as
-/// up to date.
+/// The version of the keys that a node's syncs must have applied for the node to be up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetVersion {
-    /// A client is waiting for nodes to copy KV values to their local files or programs. A node is
-    /// done once its copy includes all changes up to this index.
+    /// The node must have applied all changes up to this index.
     Index(Index),
-    /// A rollout is a KV change that selected nodes try out before it is written to the KV store.
-    /// The field is the id of a rollout. Whoever waits for that rollout considers a node done once
-    /// the node's local files or programs use the new values.
+    /// The node must use the values of the rollout with this id.
     Rollout(Index),
-    /// A node counts as up to date only if its local copies of the KV keys were read at exactly
-    /// this index.
-    ///
-    /// This is used when a client waits for the write at this index to reach the nodes, but later
-    /// writes have already overwritten some of the written keys. A node that has read the keys at a
-    /// higher index may never have seen the values that the client is waiting for.
+    /// The node must have read the keys at exactly this index. Later writes have replaced some of
+    /// the awaited values, so a node that read at a higher index may never have seen them.
     Replaced(Index),
 }
 
 impl TargetVersion {
-    /// A client has written keys, and waits until the nodes have copied the written values to their
-    /// local files or programs. Each node reports the `X-Consul-Index` of the KV response that it
-    /// has copied. This function decides which reported indexes count as done.
-    ///
-    /// The client wrote `keys` keys at `index`, and `intact` of them are still unchanged. If all
-    /// are unchanged, `index` or any later index counts. Otherwise a later response could have
-    /// other values, so only nodes that report exactly `index` count.
+    /// Returns the version to wait for after a write of `keys` keys at `index`, of which `intact`
+    /// are still unchanged.
     pub fn written(Written { index, keys }: Written, intact: u64) -> TargetVersion {
         if intact < keys {
             TargetVersion::Replaced(Index(index))
@@ -161,47 +144,33 @@ impl TargetVersion {
         }
     }
 
-    /// Returns true if a node has synced the KV values that a client is waiting for. `self`
-    /// identifies the awaited values, and `version` identifies the values that the node has for one
-    /// key prefix.
+    /// Returns true if `version`, which a node reports for one prefix, has the awaited values.
+    /// `running` lists the ids of the rollouts in progress.
     ///
-    /// `newest` is the index of the last change under that prefix. If the client waits for a higher
-    /// index than `newest`, reaching `newest` is enough, because the keys have not changed since.
-    ///
-    /// A node may also be trying out values from a rollout, a KV change that selected nodes get
-    /// before it is stored. `running` lists the ids of the rollouts in progress. The values of any
-    /// other rollout may have been cancelled, and so make the node out of date.
+    /// `newest` is the index of the last change under the prefix. Reaching it is enough even if the
+    /// awaited index is higher, because the keys have not changed since.
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
             TargetVersion::Index(index) => {
                 let has_all_changes = version.index >= index.min(newest).0;
-                // A rollout lets some nodes try new KV values before they are written to the KV
-                // store. `version.pushes` lists the rollouts whose trial values this node uses. If
-                // one of those rollouts has ended, it may have been cancelled, so the node counts
-                // as out of date until it reads the keys again.
+                // A rollout that has ended may have been cancelled, so a node that still uses its
+                // values is out of date until it reads the keys again.
                 let is_running = |id: &u64| running.contains(&Index(*id));
                 has_all_changes && version.pushes.iter().all(is_running)
             }
-            // A client is waiting for the values that it wrote at `index`, but later writes have
-            // replaced some of them. A node that has read the keys at a later index may never have
-            // seen the client's values, so only exactly `index` counts. The node must also not be
-            // using trial values from a staged rollout, which `version.pushes` would list.
+            // Neither a later write nor a rollout may have changed the values that the node has.
             TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
         }
     }
 }
 
-/// Nodes can keep local copies of KV keys, by writing the values to files or passing them to
-/// programs. This function determines whether one node's copies have reached the state of the KV
-/// store that `goal` describes. `held` is the node's latest report to the leader, if there is one.
-///
-/// Each copy is rated with a `NodeState`, such as `Current`, `Behind` or `Failed`, and the node
-/// gets the worst of those ratings.
+/// Determines whether a node has reached `target`, from `held`, its latest report to the leader.
+/// Each of the node's syncs gets a `NodeState`, and the node gets the worst of them.
 pub fn progress(
     follower: &Follower,
     held: Option<&HeldReport>,
-    goal: TargetVersion,
+    target: TargetVersion,
 ) -> NodeProgress {
     let mut result = NodeProgress {
         node: follower.node.to_string(),
@@ -210,8 +179,8 @@ pub fn progress(
         ..NodeProgress::default()
     };
     for (prefix, newest) in &follower.prefixes {
-        let reaches_goal =
-            |version: &KeysVersion| goal.is_reached_by(version, *newest, &follower.running);
+        let reaches_target =
+            |version: &KeysVersion| target.is_reached_by(version, *newest, &follower.running);
         let syncs = held.iter().flat_map(|held| &held.report.syncs);
         let mut syncs = syncs
             .filter(|sync| sync.prefix.as_bytes() == prefix.0)
@@ -220,11 +189,9 @@ pub fn progress(
             result.state = result.state.max(NodeState::Silent);
         }
         for sync in syncs {
-            let state = sync_state(sync, &reaches_goal);
-            // The node copies KV values to several local files or programs, and `state` says how
-            // well one of those copies is doing, from best (`Current`) to worst (`Failed`). Only
-            // one error can be reported for the node, so prefer the error of the copy that is doing
-            // worst.
+            let state = sync_state(sync, &reaches_target);
+            // Only one error can be reported for the node, so prefer that of the worst sync. States
+            // sort from best (`Current`) to worst (`Failed`).
             let is_worst_so_far = state > NodeState::Current && state >= result.state;
             if is_worst_so_far && !sync.error.is_empty() {
                 result.error = format!("{}: {}", sync.name, sync.error);
@@ -234,49 +201,43 @@ pub fn progress(
         }
     }
 
-    // The loop above has checked whether each of the node's local copies of the KV values is up to
-    // date. Next, look for a cause that concerns the whole node, such as the node being down. Such
-    // a cause explains more than the error of a single copy, and is reported instead.
+    explain_for_whole_node(&mut result, follower, target);
+    result
+}
+
+/// Looks for a cause that concerns the whole node, such as the node being down. Such a cause
+/// explains more than the error of a single sync, and replaces it in `result`.
+fn explain_for_whole_node(result: &mut NodeProgress, follower: &Follower, target: TargetVersion) {
     if follower.is_down && result.state != NodeState::Current {
         result.state = NodeState::Down;
         result.error = "the node is down".to_owned();
-    } else if matches!(goal, TargetVersion::Replaced(_)) && result.state == NodeState::Behind {
-        // The client is waiting for this node to apply KV values that a later write has already
-        // overwritten. The node will never get them, because its next read returns the newer
-        // values. So report a failure instead of letting the client wait.
+    } else if matches!(target, TargetVersion::Replaced(_)) && result.state == NodeState::Behind {
+        // The node will never get the awaited values, because its next read returns newer ones. So
+        // report a failure instead of letting the client wait.
         result.state = NodeState::Failed;
         result.error = "a later write has replaced the values".to_owned();
     } else if result.error.is_empty() && result.state == NodeState::Silent {
         "the leader has no report of it".clone_into(&mut result.error);
     }
-    result
 }
 
-/// Returns whether one file, directory or program that receives KV values is up to date, is behind,
-/// or has failed. `reaches_goal` tests whether a `KeysVersion` includes the change that the caller
-/// is waiting for.
-fn sync_state(sync: &SyncStatus, reaches_goal: &dyn Fn(&KeysVersion) -> bool) -> NodeState {
-    let has_applied_goal = sync.applied.as_ref().is_some_and(reaches_goal);
+/// Returns whether one sync is up to date, is behind, or has failed. `reaches_target` tests whether
+/// a version of the keys has the awaited values.
+fn sync_state(sync: &SyncStatus, reaches_target: &dyn Fn(&KeysVersion) -> bool) -> NodeState {
+    let has_applied_target = sync.applied.as_ref().is_some_and(reaches_target);
     let Some(failed) = &sync.failed else {
-        return if has_applied_goal {
+        return if has_applied_target {
             NodeState::Current
         } else {
             NodeState::Behind
         };
     };
-    // A node has reported that it could not copy KV values to a local file or program.
-    // `failed.index` is the index of those values. An index of 0 means that the values are not the
-    // cause, for example because the node may not read the keys. Waiting for newer values then does
-    // not help.
+    // A failure at index 0 is not caused by the values, so newer values will not help. For example,
+    // the node may not be allowed to read the keys.
     let fails_every_version = failed.index == 0;
-    // A client is waiting for a node to sync certain KV values to a local file or program, and the
-    // node has reported an error. If the node has not tried the awaited values yet, they may still
-    // work, so return `Behind`. Return `Failed` in the remaining cases:
-    //
-    // - The node has synced the awaited values, but has run into an error since then.
-    // - The error would occur with any values.
-    // - The error occurred while syncing the awaited values.
-    if has_applied_goal || fails_every_version || reaches_goal(failed) {
+    // A sync that has not tried the awaited values yet may still succeed with them, so it is only
+    // behind. An error while or after applying those values is a failure.
+    if has_applied_target || fails_every_version || reaches_target(failed) {
         NodeState::Failed
     } else {
         NodeState::Behind

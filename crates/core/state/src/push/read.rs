@@ -23,26 +23,20 @@ use crate::ids::{Index, Key, NodeName};
 use crate::kv::KvRow;
 use crate::store::Tables;
 
-/// Nodes can sync KV keys to local files or programs. This is a query about bulk writes to one key
-/// prefix, and about how those nodes receive the written values. New variants go at the end,
-/// because the order is part of the encoding.
+/// A query about the pushes (bulk writes) to one key prefix, and how nodes receive them. New
+/// variants go at the end, because the order is part of the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum PushQuery {
-    /// Returns the rollouts (KV changes that reach the nodes in steps) that overlap the given
-    /// prefix, newest first.
+    /// Returns the rollouts that overlap the given prefix, newest first.
     Rollouts(Key),
-    /// Returns the KV changes under the given prefix that the given node should see, although they
-    /// are not in the KV store yet. They come from staged rollouts, which try new values on a few
-    /// nodes first.
+    /// Returns the edits under the given prefix that rollouts give to the given node before they
+    /// are in the KV store.
     Steps(Key, NodeName),
     /// Returns the nodes that sync keys under the given prefix to local files or programs.
     Followers(Key),
-    /// Counts how many of the keys that a write changed are still as that write left them. The
-    /// fields are the prefix of the keys and the index of the write.
-    ///
-    /// A client can wait until nodes have copied its write to their local files or programs. If a
-    /// later write has replaced some of the values, a node may never see them. The count lets the
-    /// client notice that, instead of waiting in vain.
+    /// Counts the keys under the prefix that are still as the write at the given index left them. A
+    /// client that waits for nodes to sync that write can thus notice that its values were
+    /// replaced.
     Intact(Key, Index),
     /// Returns the id of the cluster, and the index at which the cluster was last restored from a
     /// backup or recovered after losing its quorum.
@@ -67,20 +61,15 @@ pub enum PushBody {
     Held(Vec<Arc<KvRow>>),
 }
 
-/// Tells a node that syncs a KV prefix which cluster it has read the keys from. It also says when
-/// that cluster was last restored from a backup, or recovered after losing its quorum.
+/// Tells a node which cluster its synced keys come from, and when that cluster was last restored or
+/// recovered.
 ///
-/// The keys and this value are fetched in two separate queries, and the cluster might be rebuilt or
-/// restored in between. As a spot check, this value includes the name and `CreateIndex` of the
-/// first key under the prefix. If the fetched keys begin differently, the two answers describe
-/// different states, and this value is not trusted.
+/// The keys are fetched by a separate query, and the cluster might be rebuilt or restored in
+/// between. So this also identifies the first key, which both answers must agree on.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
-    /// The name and `CreateIndex` of the first key under the queried prefix. The field `origin`
-    /// says which cluster answered this query, but the keys themselves are fetched by a second
-    /// query. The cluster might be rebuilt or restored in between. A different first key in the
-    /// second answer is a sign of that, so `origin` is then not trusted.
+    /// The name and `CreateIndex` of the first key under the queried prefix.
     first: Option<(Key, Index)>,
 }
 
@@ -101,13 +90,9 @@ impl OriginProof {
         }
     }
 
-    /// Returns the id of the cluster that the KV rows in `rows` were read from, and the index at
-    /// which that cluster was last restored or recovered.
-    ///
-    /// Those two values were fetched by one query, and `rows` by another. If the two queries saw a
-    /// different first key (by name or `CreateIndex`), the cluster may have been rebuilt or
-    /// restored in between. The function then returns the default value, which means "unknown".
-    /// This is only a spot check, and misses a restore that leaves the first key as it was.
+    /// Returns the origin of the separately fetched `rows`, or the default value ("unknown") if
+    /// they begin with a different key than this proof. This spot check misses a restore that
+    /// leaves the first key as it was.
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(key_and_create_index) == self.first {
             self.origin.clone()
@@ -125,27 +110,20 @@ fn key_and_create_index(row: &Arc<KvRow>) -> (Key, Index) {
 /// being rolled out in steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NodeSteps {
-    /// The id and the edits of each rollout (a KV change that reaches the nodes in steps) that has
-    /// reached this node, but is not yet written to the KV store.
+    /// The id and the edits of each rollout that has reached this node, but not yet the KV store.
     pending: Vec<(Index, Vec<Edit>)>,
-    /// A node that copies KV keys to local files or programs must ignore any KV response whose
-    /// `X-Consul-Index` is below this value.
-    ///
-    /// A rollout gives new values to selected nodes first, and writes them to the KV store later.
-    /// This is the highest index at which a rollout that had selected the querying node made that
-    /// write. An older response would take the node back to the old values.
+    /// The highest index at which a rollout that had selected this node wrote to the KV store. The
+    /// node must ignore KV responses with a lower index, which would take it back to the old
+    /// values.
     pub keys_index_min: Index,
 }
 
 impl NodeSteps {
-    /// Returns the keys as this node should see them. A staged rollout gives some nodes new values
-    /// before they reach the KV store. This function applies those values (`self.pending`) on top
-    /// of `rows`, the rows of the KV store.
+    /// Returns the keys as this node should see them: the pending edits of rollouts on top of
+    /// `rows`, which a separate query has read from the KV store at `index`.
     ///
-    /// The caller has read `rows` with a separate query, which reported `index`. A rollout may have
-    /// written its values to the store after that index, and is then missing from both `rows` and
-    /// `self.pending`. The node would go back to the old values, so this returns `None` in that
-    /// case.
+    /// Returns `None` if a rollout has written to the store after `index`. Its values would be
+    /// missing from both `rows` and the pending edits.
     pub fn apply(
         &self,
         index: Index,
@@ -157,14 +135,9 @@ impl NodeSteps {
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut applied_ids = Vec::new();
         for (id, edits) in &self.pending {
-            // `edits` is a KV change that this node tries out before the change is written to the
-            // KV store. The node applies the edits on top of `keys`, the rows that it has read from
-            // the store.
-            //
-            // Each edit can name the modify index that it expects its key to have. If any key has a
-            // different index, the edits were made for another state of the keys. For example, they
-            // may have been written to the store by now. In that case, apply none of the edits, so
-            // that the node does not use a mixture of two states.
+            // If a key does not have the modify index that its edit expects, the edits were made
+            // for another state, or have been stored by now. Apply none, to avoid mixing two
+            // states.
             let fits = edits
                 .iter()
                 .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
@@ -194,13 +167,9 @@ pub(crate) fn answer(
     query: &PushQuery,
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
-    // `floor` is the lowest index that the queries below report. It keeps the index of a blocking
-    // query from going backwards when the records of old rollouts (step-by-step KV changes) are
-    // removed.
-    //
-    // Some of the match arms below track no index of their own, and simply report `floor`. Those
-    // queries cannot be used as blocking queries, because their index does not rise when their
-    // result changes.
+    // `floor` keeps a blocking query's index from going backwards when old rollouts are removed.
+    // The queries that report only `floor` cannot block, because it does not rise with their
+    // result.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {
@@ -230,9 +199,8 @@ pub(crate) fn answer(
     }
 }
 
-/// Lists the rollouts (KV changes that reach the nodes in steps) that may affect keys under
-/// `prefix`, newest first. Only rollouts whose keys the token may read are included. Also returns
-/// the index at which the list last changed, for blocking queries.
+/// Lists the rollouts that overlap `prefix` and whose keys the token may read, newest first. Also
+/// returns the index at which the list last changed.
 fn visible_rollouts(
     tables: &Tables,
     prefix: &Key,
@@ -281,23 +249,16 @@ fn node_steps(
         };
 
         if let Some(written_at) = rollout.written() {
-            // `rollout` is a KV change that `node` was given to try out before the change was
-            // stored. The change has since been written to the KV store at the index `written_at`,
-            // so it is not sent to the node separately. The node reads the store with another
-            // query, whose answer may be older. Tell the node to ignore answers from before
-            // `written_at`, or it would go back to the old values.
+            // The rollout's values are now in the KV store. The node must ignore older answers from
+            // the store, or it would go back to the old values.
             index = index.max(written_at);
             steps.keys_index_min = steps.keys_index_min.max(written_at);
         } else if let Some(end) = &rollout.end {
-            // A staged rollout gave this node new KV values to test, but was cancelled before
-            // writing them to the KV store. Do not send those values to the node any more. Raise
-            // `index` so that the node's blocking query returns, and the node goes back to the
-            // stored values.
+            // The rollout was cancelled. Wake the node's blocking query, so that the node goes back
+            // to the stored values.
             index = index.max(end.index);
         } else {
-            // A staged rollout lets selected nodes test new KV values before it writes them to the
-            // KV store. This rollout is still running and has selected this node, so send the node
-            // the new values.
+            // The rollout is still running, so send the node its edits.
             index = index.max(selected_at);
             let edits = rollout
                 .edits_under(&prefix.0)
@@ -327,21 +288,14 @@ fn visible_followers(tables: &Tables, prefix: &Key, filter: &RowFilter<'_>) -> V
     followers
 }
 
-/// True if the caller may read every key under `prefix`.
-///
-/// If the caller may not, `filter` remembers that, and the query's response is later flagged as
-/// filtered by ACLs. Setting that flag more than once does no harm.
+/// True if the caller may read every key under `prefix`. If not, `filter` also flags the response
+/// as filtered by ACLs.
 fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
     filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()))
 }
 
-/// Counts the keys under `prefix` that are still as the write at the index `written` left them.
-/// Keys that the caller may not read are left out.
-///
-/// A client can wait until nodes have copied its write to their local files or programs. The count
-/// tells the client whether some of its values have been replaced in the meantime. A key also
-/// counts as replaced if selected nodes are trying out a newer value that is not in the KV store
-/// yet.
+/// Counts the readable keys under `prefix` that are still as the write at the index `written` left
+/// them. A key also counts as replaced if a later rollout is trying out a new value for it.
 fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let mut keys: SortedSet<&[u8]> = last_changes(&target, tables)
@@ -362,10 +316,8 @@ fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilte
         .count() as u64
 }
 
-/// Returns the nodes that sync keys under `prefix` to local files or programs. Each node comes with
-/// the prefixes that it syncs, and with the index that it must reach for each to be up to date.
-/// That index belongs to the newest change in the KV store that is under both the synced prefix and
-/// `prefix`.
+/// Returns the nodes that sync keys under `prefix`. Each synced prefix comes with the index that
+/// the node must reach: that of the newest change under both the synced prefix and `prefix`.
 fn all_followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     // Many nodes sync the same key prefix, so the index of its newest change is cached here.
     let mut newest_by_prefix: SortedMap<&Key, Index> = SortedMap::new();

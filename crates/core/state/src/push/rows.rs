@@ -23,7 +23,15 @@ use crate::ids::{CheckId, Index, Key, NodeName, ServiceName};
 use crate::kv::{KvRow, KvTables};
 use crate::table::{Section, Table, section};
 
-/// The write or deletion of one key, as part of a bulk write that changes many keys at one index.
+/// The start of the error message for a rollout whose key was changed by an unrelated write. The
+/// name of the key follows.
+pub(super) const CONFLICT: &str = "another write has changed";
+
+/// The number of instances of each service on a node, by which a rollout notices that an instance
+/// has disappeared. Instance ids would not work, because they may change when a program restarts.
+pub type Instances = SortedMap<ServiceName, u32>;
+
+/// The write or deletion of one key, as part of a push that changes many keys at one index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Edit {
     /// The row to write. Only its key, value and flags are used.
@@ -51,17 +59,16 @@ impl Edit {
     }
 }
 
-/// The steps and the timing of a staged rollout.
+/// The steps and the timing of a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RolloutPlan {
     /// For each step, the lower-case names of the nodes that start to receive the new values. After
     /// these steps, a final step writes the values to the KV store, where all nodes see them.
     pub steps: Vec<BTreeSet<NodeName>>,
-    /// A rollout gives new KV values to one group of nodes at a time. Once a group has confirmed
-    /// the values, the leader waits this long before it examines the group's health checks.
+    /// How long the leader waits, after the nodes of a rollout's step have confirmed the new
+    /// values, before it examines their health checks.
     pub hold_ms: u64,
-    /// A rollout gives new KV values to one group of nodes at a time. This is how long each group
-    /// has to confirm that it uses them.
+    /// How long the nodes of a rollout's step have to confirm that they use the new values.
     pub timeout_ms: u64,
 }
 
@@ -81,74 +88,60 @@ pub struct Rollout {
     pub wall_ms: u64,
     /// Who started the rollout, and why.
     pub by: Authorship,
-    /// The number of KV keys that this change writes or deletes.
+    /// The number of KV keys that the rollout writes or deletes.
     pub keys: u64,
-    /// The index at which each step of this rollout began, for the steps that have begun so far. A
-    /// rollout tries out a KV change on the nodes that sync the keys to local files or programs,
-    /// and adds more nodes in each step.
-    ///
-    /// After the steps in `plan.steps`, one more step writes the values to the KV store. So this
-    /// list can be one longer than `plan.steps`.
+    /// The index at which each step so far began. This can be one longer than `plan.steps`, because
+    /// a final step writes the values to the KV store.
     pub begun: Vec<Index>,
-    /// When and how the delivery of this KV change to the nodes ended, or `None` while it is still
-    /// in progress.
+    /// When and how the rollout ended, or `None` while it is running.
     pub end: Option<End>,
     /// The health checks that were already critical when this rollout began. Unlike checks that
     /// turn critical later, they do not make the rollout fail.
     #[serde(skip)]
     pub critical: Arc<SortedSet<(NodeName, CheckId)>>,
-    /// Key writes and deletions, sorted by key. A rollout tries out a KV change on selected nodes
-    /// and then stores it, and the meaning of this list depends on how far it has got:
+    /// Key writes and deletions, sorted by key. Their meaning depends on the rollout's progress:
     ///
-    /// - At first, the list holds the change that is being tried out.
-    /// - After the change is written to the KV store, the list holds the edits that would undo it.
-    /// - After the rollout has ended, the values are removed. The key names still show which keys
-    ///   it affected.
+    /// - At first, they are the change that is being tried out.
+    /// - After the write to the KV store, they are the edits that would undo it.
+    /// - After the rollout has ended, they have no values, and only show which keys it affected.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
-    /// The nodes that were told to sync the new KV values to their local files or programs, by
-    /// lower-case node name. Each maps to the services that the node was running at that time. If
-    /// one of those services disappears, the new values may have broken it, so the KV change is
-    /// stopped.
+    /// The nodes that were given the new values, by lower-case name, each with the services that it
+    /// ran at that time. If one of those disappears, the values may have broken it, so the rollout
+    /// stops.
     ///
-    /// At first, the map has only the nodes that were selected to try out the values. When the
-    /// values are written to the KV store, all other live nodes that sync a changed key are added.
-    /// The map is emptied when the change has completed or was stopped.
+    /// The selected nodes come first. The write to the KV store adds all other live nodes that sync
+    /// a changed key, and the end of the rollout empties the map.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
-    /// If a node fails to load the new KV values of this rollout, the node's error message is
-    /// stored. The message may quote any value under the prefix that the node syncs. A caller must
-    /// therefore be allowed to read the prefix in this field in order to see the message.
+    /// The prefix that a caller must be allowed to read in order to see a node's error message,
+    /// which may quote any value that the node syncs. It is `None` for a rollout that began before
+    /// the log format `LEVEL_SAFETY`.
     ///
-    /// For example, if the rollout changes `app/db/` and some node syncs all of `app/`, this is
-    /// `app/`. If no node syncs a wider prefix, this is `self.prefix`. It is `None` for a rollout
-    /// that began before the log format `LEVEL_SAFETY`.
+    /// If the rollout changes `app/db/` and some node syncs all of `app/`, this is `app/`. If no
+    /// node syncs a wider prefix, this is `self.prefix`.
     #[serde(skip)]
     pub scope: Option<Key>,
 }
 
-/// Records when and how a rollout has ended. A rollout is a change to KV keys that is delivered to
-/// the nodes in steps.
+/// Records when and how a rollout has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct End {
     pub index: Index,
-    /// Why the delivery of the KV change to the nodes was stopped early, or an empty string if it
-    /// completed successfully.
+    /// Why the rollout was stopped early, or an empty string if it completed.
     pub error: String,
     /// True if the rollout was stopped, and the keys have their old values.
     pub is_undone: bool,
 }
 
 impl Rollout {
-    /// Returns the index at which this rollout wrote its new values to the KV store, or `None` if
-    /// it has not done so. Before that write, only selected nodes get the values, through a
-    /// separate query. The write happens once those nodes have loaded the values without a failure.
+    /// Returns the index at which the rollout's final step wrote the new values to the KV store, or
+    /// `None` if it has not done so.
     pub fn written(&self) -> Option<Index> {
         self.begun.get(self.plan.steps.len()).copied()
     }
 
-    /// A rollout tries out a KV change on selected nodes before writing it to the KV store, and
-    /// adds more nodes in each step. Returns the nodes of all steps that have begun so far.
+    /// Returns the nodes of all of the rollout's steps that have begun so far.
     pub fn selected(&self) -> impl Iterator<Item = &NodeName> {
         self.plan.steps.iter().take(self.begun.len()).flatten()
     }
@@ -176,36 +169,26 @@ impl Rollout {
         self.edits_under(prefix).next().is_some()
     }
 
-    /// Returns true if `self.edits` writes or deletes a key of `target`, which is either a single
-    /// key or a prefix.
-    ///
-    /// Only the first edit whose key starts with `target.key` needs to be checked. The edits are
-    /// sorted by key, so an edit of exactly that key would come before the edits of all longer
-    /// keys.
+    /// Returns true if the rollout edits a key of `target`, which is a single key or a prefix.
+    /// Checking the first edit under `target.key` is enough, because an exact match sorts first.
     pub(super) fn changes(&self, target: &KeyOrPrefix) -> bool {
         self.edits_under(&target.key.0)
             .next()
             .is_some_and(|edit| target.has(edit.row.key()))
     }
 
-    /// Returns an error message if an unrelated write has changed one of the keys that this rollout
-    /// changes. The rollout must then neither write its new values nor put the old ones back,
-    /// because either would overwrite that write.
-    ///
-    /// Each item of `self.edits` holds the modify index that its key is expected to have, so
-    /// comparing those indexes with `kv` is enough.
+    /// Returns an error message if an unrelated write has changed one of the rollout's keys. The
+    /// rollout must then neither write its new values nor put the old ones back, because either
+    /// would overwrite that write.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
         conflict(&self.edits, |key| kv.get(key))
     }
 
-    /// Returns the nodes that must report having applied the new KV values before this rollout can
-    /// continue.
+    /// Returns the nodes that must report having applied the new values before the rollout
+    /// continues.
     ///
-    /// A rollout gives the new values to more nodes in each step, and writes them to the KV store
-    /// in its final step. Before the final step, the result has only the nodes that were given the
-    /// values so far. In the final step, it also has the other nodes that sync a changed key to a
-    /// local file or program. Those that have been down since before the rollout are left out,
-    /// because the new values cannot be the cause.
+    /// Before the write to the KV store, these are the selected nodes. Afterwards, they include the
+    /// other nodes that sync a changed key, unless those have been down since before the rollout.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
         let mut followers = Vec::new();
         let is_written = self.written().is_some();
@@ -218,10 +201,8 @@ impl Rollout {
 
         for node in pushes.follows.keys() {
             let is_registered = catalog.node(node).is_some();
-            // This loop and the next collect the nodes that must report having loaded a KV change.
-            // The next loop adds every node that is recorded as having been sent the change
-            // (`self.witnesses`), so skip those here to avoid duplicates. Also skip any other node
-            // that has left the catalog, because it will not report.
+            // A node that has left the catalog will not report. The next loop adds the nodes in
+            // `self.witnesses`, so skip them here to avoid duplicates.
             if !is_registered || self.witnesses.contains_key(node) {
                 continue;
             }
@@ -237,13 +218,11 @@ impl Rollout {
         followers
     }
 
-    /// A rollout of new KV values continues only when the affected nodes have reported that they
-    /// use the values. Returns the key prefixes for which `node` must report that. These are the
-    /// prefixes that the node copies to local files or programs, and that contain a changed key.
+    /// Describes `node` with its synced prefixes that contain one of the rollout's keys.
     ///
-    /// A node that was sent the new values may have stopped copying keys since. With an empty list,
-    /// it would wrongly count as up to date. For such a node, callers pass the rollout's own prefix
-    /// as `fallback`. That prefix is listed instead, so that the node's missing report is noticed.
+    /// A node that was sent the new values may have stopped syncing, and would count as up to date
+    /// without any prefix. `fallback` is then listed instead, so that its missing report is
+    /// noticed.
     fn follower(
         &self,
         catalog: &CatalogTables,
@@ -265,8 +244,7 @@ impl Rollout {
         Follower::new(catalog, pushes, node, prefixes)
     }
 
-    /// Returns true if the node is down, and was already down before this KV change began to be
-    /// rolled out.
+    /// Returns true if the node is down, and was already down before the rollout began.
     fn was_already_down(&self, follower: &Follower) -> bool {
         follower.is_down
             && self
@@ -274,8 +252,8 @@ impl Rollout {
                 .contains(&(follower.node.clone(), SERF_HEALTH.into()))
     }
 
-    /// Returns an error message if a node in `followers` has a critical check that was not yet
-    /// critical when this KV change began to be rolled out.
+    /// Returns an error message if a node in `followers` has a check that has turned critical since
+    /// the rollout began.
     pub fn new_critical(&self, catalog: &CatalogTables, followers: &[Follower]) -> Option<String> {
         let nodes: SortedSet<_> = followers.iter().map(|follower| &follower.node).collect();
         let (node, check) = critical_checks(catalog).find(|(node, check)| {
@@ -285,9 +263,8 @@ impl Rollout {
     }
 }
 
-/// Returns the critical checks, each with the lower-case name of its node. A staged rollout of new
-/// KV values uses them to detect that the values have broken a node. Maintenance checks are left
-/// out, because they do not indicate a fault.
+/// Returns the critical checks, each with the lower-case name of its node. Maintenance checks are
+/// left out, because they do not indicate a fault.
 pub(super) fn critical_checks(
     catalog: &CatalogTables,
 ) -> impl Iterator<Item = (&NodeName, &CheckId)> {
@@ -312,14 +289,13 @@ pub(super) fn conflict<'a>(
     ))
 }
 
-/// The buffered parts of a bulk write of keys that is too large for one Raft log entry.
+/// The buffered parts of a push that is too large for one Raft log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Staged {
     pub prefix: Key,
-    /// The time at which the latest part of this bulk write was applied from the Raft log. If the
-    /// next part takes too long to arrive, the write is discarded. Despite the field's name, the
-    /// time comes from [`crate::cluster_settings::System::running_ms`], and must be compared only
-    /// with that clock.
+    /// When the latest part of the push was applied. If the next part takes too long, the push is
+    /// discarded. Despite its name, this is a time of
+    /// [`crate::cluster_settings::System::running_ms`], and must be compared only with that clock.
     pub wall_ms: u64,
     /// The encoded size of `edits`, the key writes and deletions that have been buffered so far.
     pub bytes: u64,
@@ -329,27 +305,23 @@ pub(crate) struct Staged {
 
 #[derive(Clone, Debug, Default)]
 pub struct PushTables {
-    /// The bulk writes that span several log entries and are still waiting for their last one, by
-    /// their random ids.
+    /// The pushes that are still waiting for their last part, by their random ids.
     pub(super) staged: Table<u64, Staged>,
-    /// The KV changes that are being tried out on nodes in steps, and the most recent of those that
-    /// have ended. The key is the index at which a change began.
+    /// The running rollouts and the most recently ended ones, by the index at which they began.
     pub(super) rollouts: Table<Index, Arc<Rollout>>,
-    /// The lowest index that a query for rollouts reports. Only a few finished rollouts are kept in
-    /// `rollouts`. When one is removed, this field is set to the log index at which that rollout
-    /// finished, so that the index of a blocking query does not go backwards.
+    /// The lowest index that a query for rollouts reports. When an old rollout is removed, this
+    /// becomes the index at which it ended, so that a blocking query's index does not go backwards.
     pub(super) floor: Index,
     /// The key prefixes that each node syncs to local files or programs. Node names are in lower
     /// case.
     pub(super) follows: Table<NodeName, Arc<BTreeSet<Key>>>,
 }
 
-/// One snapshot record of the tables that track bulk KV writes and their rollout to the nodes. New
-/// variants go at the end, because the order is part of the encoding.
+/// One snapshot record of the `PushTables`. New variants go at the end, because the order is part
+/// of the encoding.
 ///
-/// A `Staged` (a bulk KV write that has only partly arrived) and a `Rollout` can be large, so each
-/// is split into several records. The additional records begin with the id of the write or rollout
-/// that they belong to.
+/// A `Staged` and a `Rollout` can be large, so each is split into several records. The additional
+/// records begin with the id of the push or rollout that they belong to.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum PushRecord {
     Floor(Index),
@@ -388,12 +360,8 @@ impl PushTables {
         self.follows.remove(&node.folded());
     }
 
-    /// Returns the snapshot records for the incomplete bulk writes, the rollouts, and the prefixes
-    /// that nodes sync.
-    ///
-    /// If the cluster has never used these features, the result must be empty. Older versions of
-    /// Tribune cannot decode a `PushRecord`, and must still be able to read the snapshot of such a
-    /// cluster.
+    /// Returns the snapshot records of these tables. There must be none if the cluster has never
+    /// used them, because older versions of Tribune cannot decode a `PushRecord`.
     pub(crate) fn records(&self) -> impl Iterator<Item = PushRecord> {
         let has_evicted = self.floor.0 > 0;
         let floor = has_evicted.then_some(PushRecord::Floor(self.floor));
@@ -452,7 +420,7 @@ impl PushTables {
     }
 }
 
-/// Returns the snapshot records of an incomplete bulk write: the write itself, and then its edits.
+/// Returns the snapshot records of an incomplete push: the push itself, and then its edits.
 fn staged_records(id: u64, staged: &Staged) -> impl Iterator<Item = PushRecord> {
     let head = [PushRecord::Staged(id, staged.clone())];
     let edits = staged
@@ -462,9 +430,8 @@ fn staged_records(id: u64, staged: &Staged) -> impl Iterator<Item = PushRecord> 
     head.into_iter().chain(edits)
 }
 
-/// Returns the snapshot records of a rollout. The first record holds the `Rollout` itself, whose
-/// encoding omits the fields `edits`, `critical`, `witnesses` and `scope`. Each item of those
-/// fields follows as a separate record, which keeps every record small.
+/// Returns the snapshot records of a rollout: the `Rollout` itself, and then one small record for
+/// each item of the fields that its encoding skips.
 fn rollout_records(id: Index, rollout: &Arc<Rollout>) -> [Section<'_, PushRecord>; 5] {
     let edits = rollout
         .edits
@@ -492,12 +459,3 @@ fn rollout_records(id: Index, rollout: &Arc<Rollout>) -> [Section<'_, PushRecord
         section(scope),
     ]
 }
-
-/// A staged rollout fails if an unrelated write changes one of its keys while it is running. Its
-/// error message then consists of this text, followed by the name of the key.
-pub(super) const CONFLICT: &str = "another write has changed";
-
-/// The number of instances of each service on a node. A staged rollout compares these numbers over
-/// time, to notice when an instance disappears after the node got new KV values. Instance ids would
-/// not work for that, because they may change when a program restarts.
-pub type Instances = SortedMap<ServiceName, u32>;
