@@ -179,7 +179,7 @@ async fn join_through_cloud(
         let (error, pause) = match tribune_cloud::discover(cloud, log).await {
             Ok(found) => {
                 let mut agents: Vec<_> = found.into_iter().collect();
-                tracing::debug!(%cloud, ?agents, "cloud auto-join has found agents");
+                tracing::debug!(%cloud, ?agents, "the cloud has named agents to join");
                 // Take a random sample.
                 agents.order_by_cached_key(|_| random_u64());
                 agents.truncate(CLOUD_AGENTS_MAX);

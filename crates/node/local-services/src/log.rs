@@ -195,8 +195,13 @@ pub(super) fn note(note: Note) {
             configured_bytes,
             used_bytes,
         } => {
-            warn!(%check, configured_bytes, used_bytes, "the OutputMaxSize of a check is above check_output_max_size, so the lower limit \
-                 applies");
+            warn!(
+                %check,
+                configured_bytes,
+                used_bytes,
+                "the OutputMaxSize of a check is above check_output_max_size, so the lower limit \
+                 applies"
+            );
         }
         Note::RemovalDelayed {
             check,

@@ -87,8 +87,7 @@ pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
         .all(|(signal, round)| signal.wait_for(round, deadline));
     if !all_finished {
         tracing::warn!(
-            "the last access log lines or spans may be lost, because the disk or the collector is \
-             too slow"
+            "a disk or a collector is too slow, so the last access log lines or spans may be lost"
         );
     }
 }

@@ -2,7 +2,7 @@
 
 use tribune_state::replication::KEY_ORIGINS;
 
-use super::datacenter;
+use super::complete_datacenter;
 use crate::error::Findings;
 use crate::runtime::{Host, RuntimeConfig};
 use crate::settings::Settings;
@@ -46,7 +46,7 @@ pub(super) fn complete(
     // The prefixes are sorted, so a nested prefix comes after the prefix that contains it.
     let mut last_valid_prefix: Option<&str> = None;
     for (prefix, source) in sources {
-        datacenter(&format!("kv_replication[{prefix:?}]"), source, findings);
+        complete_datacenter(&format!("kv_replication[{prefix:?}]"), source, findings);
         if !prefix.ends_with('/') || prefix.starts_with('/') {
             findings.rule(format!(
                 "kv_replication: the prefix {prefix:?} must end with a slash, and not start with it"

@@ -83,8 +83,12 @@ impl PlannedStep {
             Step::ForwardAuth(auth) => match ForwardAuth::new(auth, backends) {
                 Ok(auth) => PlannedStep::Authentication(Authentication::Forward(Box::new(auth))),
                 Err(error) => {
-                    tracing::warn!(%origin, %error, "a route refuses all requests: correct the settings of its authentication \
-                         server");
+                    tracing::warn!(
+                        %origin,
+                        %error,
+                        "a route refuses all requests: correct the settings of its authentication \
+                         server"
+                    );
                     PlannedStep::Closed
                 }
             },
