@@ -5,8 +5,9 @@
 //! `ClusterError::UnknownRequest` stands for a request or reply that the other side does not know.
 //! `with_token` repeats a request anonymously if the server is too old to know ACL tokens.
 //!
-//! Each request has a `RequestKind`. `Stale` and `Sync` fail at once if no server is reachable,
-//! while the others wait. `Once` is never sent twice. `Read` is any request that is safe to repeat.
+//! `Read`, `Write` and `Consistency` are a client's options. A `RequestKind` only says how to
+//! deliver a request: `Stale` and `Sync` fail at once if no server is reachable, while the others
+//! wait. `Once` is never sent twice. `RequestKind::Read` is for all that is safe to repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +83,8 @@ pub(super) async fn write_command(
     }
 }
 
+/// Sends a signal, such as the renewal of a session, to a server. Signals are safe to repeat, and
+/// do not count against the agent's rate limit.
 async fn send_signal(
     link: &Arc<ServerLink>,
     signal: Signal,
@@ -134,6 +137,7 @@ async fn export(
     let parts = stream::try_unfold(first_offset, move |offset| {
         let reply = request_step(ExportStep::Part(offset));
         async move {
+            // `ExportPart(None)` marks the end of the backup. Another type of reply ends it too.
             let Reply::ExportPart(Some(part)) = &*reply.await? else {
                 return Ok(None);
             };
@@ -187,6 +191,8 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
 /// is reachable, and whether it may be sent to a second server.
 fn request_kind(call: &ServerCall) -> RequestKind {
     match call {
+        // These calls report something, and fail at once during an outage. `Mode(None)` only asks
+        // for the mode, and `ExecuteForProxy` runs its query as a stale read.
         ServerCall::Datacenters
         | ServerCall::NameConflicts
         | ServerCall::Diagnose(_)
@@ -200,6 +206,7 @@ fn request_kind(call: &ServerCall) -> RequestKind {
         | ServerCall::Execute(_, Consistency::Stale)
         | ServerCall::ExecuteForDns(_, Consistency::Stale)
         | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
+        // These calls change something, and are not repeated. `Mode(Some(_))` sets the mode.
         ServerCall::SendEvent { .. }
         | ServerCall::RemoveDatacenter(_)
         | ServerCall::ForceMode(_)
@@ -221,25 +228,24 @@ impl Cluster for ClientAgent {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
             let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
-            // An older server cannot decode the note (the writer's address and reason), and answers
-            // `UnknownRequest`. The write is then sent again without the note.
-            let outcome_with_note = if write.note.is_some() {
-                Some(send(write.clone()).await)
-            } else {
-                None
+            let send_without_note = |caller| {
+                send(Write {
+                    caller,
+                    note: None,
+                    ..write.clone()
+                })
             };
-            let outcome = match outcome_with_note {
-                None | Some(Err(ClusterError::UnknownRequest)) => {
-                    let without_note = |caller| {
-                        send(Write {
-                            caller,
-                            note: None,
-                            ..write.clone()
-                        })
-                    };
-                    self.link.with_token(&write.caller, without_note).await
+            // A server rejects a write that it cannot decode with `UnknownRequest`, and does not
+            // apply it. So a write takes up to three forms, for ever older servers: with its note
+            // (the writer's address and reason), without the note, and without its token too.
+            let outcome = 'sent: {
+                if write.note.is_some() {
+                    match send(write.clone()).await {
+                        Err(ClusterError::UnknownRequest) => {}
+                        outcome => break 'sent outcome,
+                    }
                 }
-                Some(outcome) => outcome,
+                self.link.with_token(&write.caller, send_without_note).await
             };
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
                 // The caller may have deleted its own token, so drop its cached permissions.

@@ -63,13 +63,13 @@ impl Reader {
             .await
     }
 
-    /// Runs a query, and uses the ACL token of `caller` for any request to a server.
+    /// Runs a query, and sends the ACL token of `sent_caller` with it if it goes to a server.
     ///
-    /// `caller` is normally the same as `read.caller`. But a server that is too old to know ACL
-    /// tokens cannot decode a request that has one. The read is then repeated with an anonymous
-    /// `caller`. The agent's own permission checks still use `read.caller`.
-    async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
-        let key = &encode_query(query, &caller);
+    /// `sent_caller` is `read.caller`, or anonymous if the server is too old to know ACL tokens. It
+    /// is part of `key`, under which last answers are stored and denied. Views and the agent's own
+    /// permission checks use `read.caller`.
+    async fn read_as(&self, query: &Query, read: &Read, sent_caller: Caller) -> ReadResult {
+        let key = &encode_query(query, &sent_caller);
         self.link.admit(Priority::of_read(query, read), key.len())?;
         if let Some(remote) = &self.link.dialer.remote {
             return Box::pin(self.read_remote(remote, query, key, read)).await;
@@ -90,24 +90,24 @@ impl Reader {
             key,
             read,
         };
-        let awaited_rows = match effective_wait(query, read) {
+        let wait_end = match effective_wait(query, read) {
             Some(wait) => reading.await_change(wait).await,
-            None => None,
+            None => WaitEnd::ReadCurrent,
         };
         let kind = if accepts_copy {
             RequestKind::Stale
         } else {
             RequestKind::Read
         };
-        let answer = match awaited_rows {
-            Some(rows) => reading.remember(rows).await,
+        let answer = match wait_end {
+            WaitEnd::ServerAnswered(rows) => reading.remember(rows).await,
             // The future is boxed so that it takes no space during the whole wait of each blocking
             // query.
-            None => Box::pin(reading.answer(kind)).await,
+            WaitEnd::ReadCurrent => Box::pin(reading.answer(kind)).await,
         };
         if let Err(ClusterError::Denied(denial)) = &answer {
             self.store
-                .step(|state, _| state.cache.deny(key, &caller, denial));
+                .step(|state, _| state.cache.deny(key, &sent_caller, denial));
         }
         answer
     }
@@ -171,6 +171,8 @@ impl Reader {
             .await?;
         let at = answer.answer().at;
         let batch = batch_of(answer)?;
+        // `context.heard` says when the server's last message arrived, and how old its data was.
+        // The current time would make the view look fresher than the server's own data.
         self.store.step(|state, context| {
             state
                 .cache
@@ -191,6 +193,15 @@ fn effective_wait(query: &Query, read: &Read) -> Option<Wait> {
     }
 }
 
+/// How the wait of a blocking query has ended.
+enum WaitEnd {
+    /// The agent waited at a server, and this is the result of that request.
+    ServerAnswered(RowsResult),
+    /// The wait has produced no answer, so the current one must be read. That is so after a wait
+    /// on a view, after a timeout, and when the agent is stopping.
+    ReadCurrent,
+}
+
 /// A read in progress.
 struct Reading<'a> {
     reader: &'a Reader,
@@ -202,11 +213,8 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Waits until the query's answer has an index above `index`. If the agent sent a blocking
-    /// query to a server for this, returns the server's answer. Returns `None` if the agent watched
-    /// its own cache instead, or the wait ended early or timed out. The caller should then read the
-    /// current answer.
-    async fn await_change(&mut self, Wait { index, max }: Wait) -> Option<RowsResult> {
+    /// Waits until the query's answer has an index above `index`, on a view or else at a server.
+    async fn await_change(&mut self, Wait { index, max }: Wait) -> WaitEnd {
         let Reader { store, ending, .. } = self.reader;
         let until = Instant::now() + wait_time(max, random_u64());
         if ending.is_cancelled() {
@@ -223,7 +231,7 @@ impl Reading<'_> {
                 match self.core.wait(&mut state.cache, &context, index) {
                     WaitStep::OnView(topic) => state.waiting.entry(topic).or_default().subscribe(),
                     WaitStep::OnServer => break,
-                    WaitStep::Done => return None,
+                    WaitStep::Done => return WaitEnd::ReadCurrent,
                 }
             };
             let waited = ending
@@ -231,16 +239,16 @@ impl Reading<'_> {
                 .await;
             let has_view_changed = matches!(waited, Some(Ok(_)));
             if !has_view_changed {
-                return None;
+                return WaitEnd::ReadCurrent;
             }
         }
         let change = self
             .reader
             .request(self.key, self.read, RequestKind::Wait, index.0);
         match ending.run_until_cancelled(timeout_at(until, change)).await {
-            Some(Ok(rows)) => Some(rows),
+            Some(Ok(rows)) => WaitEnd::ServerAnswered(rows),
             // The wait has timed out, or the agent is stopping.
-            Some(Err(_)) | None => None,
+            Some(Err(_)) | None => WaitEnd::ReadCurrent,
         }
     }
 
@@ -280,6 +288,7 @@ impl Reading<'_> {
                 ReadStep::FromKeeper(list, permissions, age) => {
                     match list.answer(query, &permissions) {
                         Some(answer) => return Ok(stale_answer(answer, age)),
+                        // A list that cannot answer the query counts as no list.
                         None => ReadInput::KeeperList(None),
                     }
                 }
@@ -300,13 +309,15 @@ impl Reading<'_> {
                         Some(wait_max) => timeout(wait_max, &mut request).await.ok(),
                         None => Some(request.as_mut().await),
                     };
-                    // After a timeout, the request is still in flight. Only then may a later
-                    // `AskServer` step await it again.
+                    // `ClientRead` relies on `is_pending` to know whether it may choose `AskServer`
+                    // again, since a finished request must not be awaited a second time.
                     let is_pending = answered.is_none();
-                    match answered.unwrap_or(Err(NoLeader)) {
-                        Err(error @ (NoLeader | LeadershipLost)) => server_error = error,
-                        rows => break rows,
-                    }
+                    server_error = match answered {
+                        // A server that is too slow is reported like an unreachable one.
+                        None => NoLeader,
+                        Some(Err(error @ (NoLeader | LeadershipLost))) => error,
+                        Some(rows) => break rows,
+                    };
                     ReadInput::NoServer {
                         is_pending,
                         keepers: keepers.access(),
@@ -322,7 +333,9 @@ impl Reading<'_> {
                         permissions => ReadInput::Permissions(Some(permissions?)),
                     }
                 }
+                // Only a server could have answered this read, so report why that failed.
                 ReadStep::Refuse(Refusal::NeedsServer) => return Err(server_error),
+                // No cached copy is usable, or the caller's permissions are unknown or changed.
                 ReadStep::Refuse(_) => return Err(NoLeader),
             };
         };

@@ -51,7 +51,7 @@ pub struct DataDir {
     /// The directory of the log.
     pub disk: FileDisk,
     /// The data directory itself.
-    root: FileDisk,
+    directory: FileDisk,
     is_client: bool,
     /// Keeps the directory locked until the agent stops.
     _lock: DirLock,
@@ -160,6 +160,27 @@ pub enum DataDirError {
     Recover(#[from] Box<ServerError>),
 }
 
+/// A loss that the operator has accepted with `-accept-missing`, and that affects the identity.
+///
+/// The loss of the registrations, or of only the log's newest segment, leaves the identity as it
+/// is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AcceptedLoss {
+    /// `identity.json` is gone. It is rebuilt from the log if there is one, and is otherwise new.
+    Identity,
+    /// The whole Raft log is gone, so the server gets a new Raft id.
+    WholeLog,
+}
+
+impl AcceptedLoss {
+    fn file_name(self) -> &'static str {
+        match self {
+            AcceptedLoss::Identity => IDENTITY_FILE,
+            AcceptedLoss::WholeLog => LOG_DIR,
+        }
+    }
+}
+
 impl DataDir {
     /// Opens a data directory. Creates it if it does not exist.
     ///
@@ -169,8 +190,8 @@ impl DataDir {
     pub fn open(path: &Path, options: &DataDirOptions) -> Result<DataDir, DataDirError> {
         refuse_consul(path)?;
         let lock = DirLock::acquire(path)?;
-        let mut root = FileDisk::open(path)?;
-        let saved = Identity::read(&root)?;
+        let mut directory = FileDisk::open(path)?;
+        let saved = Identity::read(&directory)?;
         let accepted_loss = match &saved {
             Some(identity) => check_files(path, identity, options)?,
             None => check_without_identity(path, options)?,
@@ -178,12 +199,12 @@ impl DataDir {
 
         let log = FileDisk::open(&path.join(LOG_DIR))?;
         let saved = saved
-            .map(|identity| recovery::finish(identity, &mut root, &log))
+            .map(|identity| recovery::finish(identity, &mut directory, &log))
             .transpose()?;
         let mut identity = identity_for_start(path, options, &log, saved, accepted_loss)?;
-        if let Some(accepted) = accepted_loss {
+        if let Some(loss) = accepted_loss {
             tracing::warn!(
-                missing = accepted,
+                missing = loss.file_name(),
                 "continuing without a part of the data directory"
             );
         }
@@ -193,18 +214,19 @@ impl DataDir {
         // a server, it does not mistake the missing log for lost data and refuse to start.
         identity.had_no_log = options.is_client && !has_log(path);
         // The server refuses to start with a Raft log that ends before the saved log mark. So
-        // remove the mark if the operator has accepted the loss of entries.
+        // remove the mark if the operator has accepted the loss of entries, whether of the whole
+        // log or only of its end.
         if options.has_accepted(LOG_DIR) {
             log_mark::remove(path);
         }
         identity.log_mark = log_mark::read(path, identity.raft_id());
         // Update `identity.json` for this run. That increments the count of starts, and clears the
         // record of the last clean shutdown.
-        identity.begin(&mut root)?;
+        identity.begin(&mut directory)?;
         Ok(DataDir {
             identity,
             disk: log,
-            root,
+            directory,
             is_client: options.is_client,
             _lock: lock,
         })
@@ -218,7 +240,7 @@ impl DataDir {
             Some(self.disk.clone())
         };
         DirMonitor {
-            root: self.root.clone(),
+            directory: self.directory.clone(),
             log,
             has_seen_registrations: false,
         }
@@ -230,9 +252,9 @@ impl DataDir {
     /// # Errors
     /// Fails if the identity cannot be written.
     pub fn record_complete(&mut self) -> Result<(), DataDirError> {
-        if !self.identity.is_complete && registrations_bytes(self.root.root()).is_some() {
+        if !self.identity.is_complete && registrations_bytes(self.directory.root()).is_some() {
             self.identity.is_complete = true;
-            self.identity.save(&mut self.root)?;
+            self.identity.save(&mut self.directory)?;
         }
         Ok(())
     }
@@ -245,12 +267,12 @@ impl DataDir {
     /// Fails if `identity.json` cannot be written, or if somebody has removed the directory or the
     /// Raft log.
     pub fn record_stop(mut self) -> Result<(), DataDirError> {
-        if !self.root.is_directory_in_place() {
+        if !self.directory.is_directory_in_place() {
             return Err(DataDirError::Removed {
-                path: self.root.root().to_owned(),
+                path: self.directory.root().to_owned(),
             });
         }
-        self.identity.registrations_bytes = registrations_bytes(self.root.root());
+        self.identity.registrations_bytes = registrations_bytes(self.directory.root());
         let removed = if self.is_client {
             None
         } else {
@@ -261,7 +283,7 @@ impl DataDir {
         }
         // Save `identity.json` even if somebody has deleted the Raft log. The next start then
         // reports the log as missing, instead of silently starting without data.
-        self.identity.save(&mut self.root)?;
+        self.identity.save(&mut self.directory)?;
         match removed {
             Some(path) => Err(DataDirError::Removed { path }),
             None => Ok(()),
@@ -272,7 +294,7 @@ impl DataDir {
 /// Notices when somebody removes a part of a data directory in use.
 #[derive(Debug)]
 pub struct DirMonitor {
-    root: FileDisk,
+    directory: FileDisk,
     /// The directory of the log, or `None` on a client agent.
     log: Option<FileDisk>,
     /// True once the file of registered services and checks has been seen on disk. If it is missing
@@ -284,45 +306,41 @@ impl DirMonitor {
     /// Returns a path that the agent uses but that has been removed, or `None` if nothing is
     /// missing.
     pub fn removed(&mut self) -> Option<PathBuf> {
-        if !self.root.is_directory_in_place() {
-            return Some(self.root.root().to_owned());
+        if !self.directory.is_directory_in_place() {
+            return Some(self.directory.root().to_owned());
         }
-        let has_registrations = registrations_bytes(self.root.root()).is_some();
+        let has_registrations = registrations_bytes(self.directory.root()).is_some();
         self.has_seen_registrations |= has_registrations;
         if self.has_seen_registrations && !has_registrations {
-            return Some(self.root.root().join(REGISTRATIONS_FILE));
+            return Some(self.directory.root().join(REGISTRATIONS_FILE));
         }
         self.log.as_ref().and_then(FileDisk::removed)
     }
 }
 
 /// Chooses the identity with which the agent starts. `saved` is the content of `identity.json`.
-///
-/// `accepted_loss` is set if a file is missing and the operator has allowed that with
-/// `-accept-missing`. If `saved` is `None`, the missing file is `identity.json`. Otherwise it is
-/// the Raft log.
 fn identity_for_start(
     path: &Path,
     options: &DataDirOptions,
     log: &FileDisk,
     saved: Option<Identity>,
-    accepted_loss: Option<&str>,
+    accepted_loss: Option<AcceptedLoss>,
 ) -> Result<Identity, DataDirError> {
     let Some(saved) = saved else {
-        let is_identity_lost = accepted_loss.is_some();
-        if is_identity_lost && has_log(path) {
+        if accepted_loss == Some(AcceptedLoss::Identity) && has_log(path) {
             return Ok(recover_identity(log, &options.node).map_err(Box::new)?);
         }
         let node_id_to_keep = None;
         return Ok(Identity::fresh(node_id_to_keep));
     };
-    let is_log_lost = accepted_loss.is_some();
-    let keeps_raft_id = !is_log_lost && (saved.is_complete || options.is_client || has_log(path));
-    if keeps_raft_id {
+    let is_log_lost = accepted_loss == Some(AcceptedLoss::WholeLog);
+    // A server's first start may have ended before it created its log, or the log was set aside in
+    // order to join another cluster. A former client agent's directory is complete without a log.
+    let starts_new_log = || !saved.is_complete && !options.is_client && !has_log(path);
+    if !is_log_lost && !starts_new_log() {
         return Ok(saved);
     }
-    // This server's Raft log was lost, never created, or set aside in order to join another
-    // cluster. The server has forgotten its votes and entries, so it needs a new Raft id.
+    // Without its log, the server has forgotten its votes and entries, so it needs a new Raft id.
     Ok(Identity::fresh(Some(saved.node_id)))
 }
 
@@ -350,12 +368,11 @@ fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
 }
 
 /// Checks a data directory that has no `identity.json`. Returns `None` if the directory is new.
-/// Otherwise the file was lost, which is an error unless `-accept-missing` lists it. If it is
-/// listed, returns the file's name.
+/// Otherwise the file was lost, which is an error unless `-accept-missing` lists it.
 fn check_without_identity(
     path: &Path,
     options: &DataDirOptions,
-) -> Result<Option<&'static str>, DataDirError> {
+) -> Result<Option<AcceptedLoss>, DataDirError> {
     let has_log = has_log(path);
     if !has_log && registrations_bytes(path).is_none() {
         return Ok(None);
@@ -369,17 +386,16 @@ fn check_without_identity(
     if !has_log && !options.is_client {
         options.require_accepted(path, LOG_DIR, MISSING_LOG_TEXT, "to start without any")?;
     }
-    Ok(Some(IDENTITY_FILE))
+    Ok(Some(AcceptedLoss::Identity))
 }
 
 /// Checks that no file is missing from a data directory that has an `identity.json`, unless
-/// `-accept-missing` lists it. Returns `Some(LOG_DIR)` if the Raft log is lost, and the operator
-/// has accepted that.
+/// `-accept-missing` lists it. Of the accepted losses, only that of the whole log is returned.
 fn check_files(
     path: &Path,
     identity: &Identity,
     options: &DataDirOptions,
-) -> Result<Option<&'static str>, DataDirError> {
+) -> Result<Option<AcceptedLoss>, DataDirError> {
     if !identity.is_complete {
         return Ok(None);
     }
@@ -389,7 +405,7 @@ fn check_files(
     }
     if !has_log(path) {
         options.require_accepted(path, LOG_DIR, MISSING_LOG_TEXT, "to start without any")?;
-        return Ok(Some(LOG_DIR));
+        return Ok(Some(AcceptedLoss::WholeLog));
     }
     // Check that the newest log segment is still the one from the last clean stop. A log without
     // any segment is not reported here, because opening it fails later anyway.

@@ -45,6 +45,11 @@ const PICKS_MAX: usize = 4;
 ///
 /// `follow` builds the next snapshot from the catalog, and `select` picks an instance. A `Target`
 /// is an instance together with its statistics, which carry over from one snapshot to the next.
+///
+/// Instances that are *away* are found in three steps:
+/// 1. Each snapshot records which instances have a running agent (`record_agent_states`).
+/// 2. When no healthy instance is left, the caller looks up the `missing_nodes` in the catalog.
+/// 3. `follow` then keeps the `away_instances` in use until `away_until`.
 #[derive(Debug, Default)]
 pub struct Selection {
     settings: SelectionSettings,
@@ -59,7 +64,8 @@ pub struct Selection {
     away_until: Option<Duration>,
     /// True once the instances have been read from the catalog for the first time.
     pub is_known: bool,
-    /// True if the token of the balancer may not read the instances.
+    /// True if the token of the balancer may not read the instances. Each new snapshot starts with
+    /// false, and the code that publishes the snapshot sets this after a denied catalog read.
     pub is_hidden: bool,
 }
 
@@ -185,8 +191,8 @@ impl Selection {
             .collect();
         let critical: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
 
-        // A running grace period is never extended. After it, an instance must be healthy again to
-        // get requests.
+        // A running grace period is not extended. When it ends, no instance stays in use, so a new
+        // one can begin only after an instance has been healthy again.
         let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         if !usable.is_empty() || now >= away_until {
             return self.update_all(usable, critical, now);
@@ -246,18 +252,39 @@ impl Selection {
         self.update_all(instances, Vec::new(), now)
     }
 
-    /// Returns a selection that sends requests to `instances`, like [`Selection::update`]. In
-    /// addition, `out` lists the instances that must get no requests, each with the reason. The
-    /// returned `Selection` still tracks those, so that their statistics are not lost.
+    /// Works like [`Selection::update`], but also tracks the `excluded` instances, each with the
+    /// reason why it must get no requests, so that their statistics are not lost. The result has no
+    /// grace period running.
     #[must_use]
     pub fn update_all(
         &self,
         instances: Vec<Instance>,
-        out: Vec<(Instance, String)>,
+        excluded: Vec<(Instance, String)>,
         now: Duration,
     ) -> Selection {
         let previous_by_id = self.previous_targets();
+        let groups = self.group_by_distance(instances, &previous_by_id, now);
+        let excluded = excluded_targets(excluded, &previous_by_id, now);
+        let turn = AtomicU64::new(self.turn.load(Relaxed));
+        Selection {
+            settings: self.settings.clone(),
+            groups,
+            excluded,
+            turn,
+            away_until: None,
+            is_known: true,
+            is_hidden: false,
+        }
+    }
 
+    /// Sorts the usable instances into groups, the closest first. Known instances keep their
+    /// statistics.
+    fn group_by_distance(
+        &self,
+        instances: Vec<Instance>,
+        previous_by_id: &BTreeMap<&str, PreviousTarget<'_>>,
+        now: Duration,
+    ) -> Vec<Group> {
         let mut groups: BTreeMap<u8, Group> = BTreeMap::new();
         for instance in instances {
             let group = groups.entry(self.settings.distance(&instance)).or_default();
@@ -272,37 +299,12 @@ impl Selection {
             group.add(target);
         }
 
-        let mut excluded = Vec::with_capacity(out.len());
-        for (instance, reason) in out {
-            let previous = previous_by_id.get(&*instance.id);
-            let stays_excluded = previous.is_some_and(|previous| {
-                previous.was_excluded && previous.target.instance.address == instance.address
-            });
-            let target = match previous {
-                Some(previous) => previous.target.renewed(instance, now),
-                None => Target::new(instance, now),
-            };
-            if !stays_excluded {
-                target.mark_out(now);
-            }
-            excluded.push((target, reason));
-        }
-
-        let turn = AtomicU64::new(self.turn.load(Relaxed));
         let mut groups: Vec<_> = groups.into_values().collect();
         for group in &mut groups {
             group.shrink_to_fit();
         }
         groups.shrink_to_fit();
-        Selection {
-            settings: self.settings.clone(),
-            groups,
-            excluded,
-            turn,
-            away_until: None,
-            is_known: true,
-            is_hidden: false,
-        }
+        groups
     }
 
     /// Returns all instances by id, including those that get no requests. An update of the instance
@@ -338,6 +340,8 @@ impl Selection {
     /// reads the service from the catalog.
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
+        // `update` takes both the settings and the statistics from the selection that it is called
+        // on. So combine the new settings with the earlier targets, and let it regroup them.
         let settings = self.settings.clone();
         let groups = earlier.groups.clone();
         let with_new_settings = Selection {
@@ -392,7 +396,8 @@ impl Selection {
         self.away_until.is_some_and(|until| now >= until)
     }
 
-    /// How many instances get no requests because of their checks.
+    /// How many instances are excluded because of their health checks. Ejected and drained
+    /// instances do not count.
     pub fn out_count(&self) -> usize {
         self.excluded.len()
     }
@@ -423,7 +428,8 @@ impl Selection {
                 };
                 instances.push(target.status(open_max, now, reason));
             }
-            // `out` says why an instance gets no requests, so a usable one has an empty `out`.
+            // The reported field `out` holds the reason, of whatever kind, why an instance gets no
+            // requests. It is empty for a usable instance.
             has_usable_closer |= instances.iter().any(|instance| instance.out.is_empty());
         }
         for (target, reason) in &self.excluded {
@@ -529,6 +535,31 @@ impl Selection {
             .find_from_random(random, has_weight)
             .or_else(|| group.find_from_random(random, can_take))
     }
+}
+
+/// Turns the excluded instances into targets, and records when each one stopped getting requests.
+fn excluded_targets(
+    instances: Vec<(Instance, String)>,
+    previous_by_id: &BTreeMap<&str, PreviousTarget<'_>>,
+    now: Duration,
+) -> Vec<(Target, String)> {
+    let mut excluded = Vec::with_capacity(instances.len());
+    for (instance, reason) in instances {
+        let previous = previous_by_id.get(&*instance.id);
+        // An instance with a new address gets new statistics, which lack the time of its exclusion.
+        let has_exclusion_time = previous.is_some_and(|previous| {
+            previous.was_excluded && previous.target.instance.address == instance.address
+        });
+        let target = match previous {
+            Some(previous) => previous.target.renewed(instance, now),
+            None => Target::new(instance, now),
+        };
+        if !has_exclusion_time {
+            target.mark_out(now);
+        }
+        excluded.push((target, reason));
+    }
+    excluded
 }
 
 /// Detects whether enough instances are critical to cross the service's panic threshold. Instances

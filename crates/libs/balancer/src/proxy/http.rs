@@ -1,6 +1,9 @@
 //! Forwards HTTP/1.1 and HTTP/2 requests to instances.
 //!
-//! Each thread of the balancer has a `Worker`, whose `answer` handles one request. Three terms:
+//! Each thread of the balancer has a `Worker`, whose `answer` handles one request. It runs
+//! `forward`, which yields an instance's response, the proxy's own `Reply`, or a `Refusal`: an
+//! error response, whose cause is a `Failure`. Each of the three becomes an `Answer`.
+//!
 //! - An exchange is an observer that is told how a request progresses, and that may revoke the
 //!   request's access. Routing supplies it, so it lives in a cell that starts empty.
 //! - An interim response is a 1xx response, such as `100 Continue`, before the final one.
@@ -22,7 +25,7 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
-use super::body::{Lease, ResponseBody, pass_on};
+use super::body::{Lease, ResponseBody, pass_on as stream_to_client};
 use super::connection::{Client, Clients, Interim, InterimChannel};
 use super::head::prepare::Route;
 use super::instance::retries::Delivery;
@@ -128,7 +131,8 @@ impl Worker {
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            // The services in the balancer's own settings belong to no family of backends.
+            // A family is a group of a handler's backends that share their pools. These pools serve
+            // the balancer's own settings instead, and `routed` has those of the families.
             let no_family = None;
             self.current().close_unused(no_family);
             self.routed.close_unused();
@@ -177,8 +181,8 @@ impl Worker {
             body: &body,
             is_answered: false,
         };
-        // `biased` polls `forward` first. Two other branches need the observer that it stores in
-        // `exchange`, and storing it wakes nobody. The last two branches never complete.
+        // `forward` must be polled first: `revoked` and `note_half_close` need the observer that it
+        // stores in `exchange`, and storing it wakes nobody. The last two branches never complete.
         let forwarded = tokio::select! {
             biased;
             result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
@@ -192,6 +196,8 @@ impl Worker {
         drop(waiting);
 
         let exchange = exchange.into_inner();
+        // An instance may go on reading the body after it has responded. So its response ends the
+        // connection only if the client still waits for permission to send that body.
         let is_body_withheld = interim.awaits_continue() && !body.has_begun();
         // If the proxy responds by itself, nobody reads the rest of the body, or the tunnel data
         // after a `CONNECT`. An HTTP/1 connection must then close after the response.
@@ -252,7 +258,7 @@ impl Worker {
             exchange,
             body: &body,
         };
-        let (current, route) = match requests::prepare(self.current(), &mut parts, context).await? {
+        let (pools, route) = match requests::prepare(self.current(), &mut parts, context).await? {
             Prepared::Forward(pools, route) => (pools, route),
             Prepared::Respond(reply) => return Ok(ResponseSource::Proxy(reply)),
         };
@@ -275,11 +281,11 @@ impl Worker {
         }
 
         let request_deadline =
-            Deadline::new(current.rules.settings.request_timeout.to_std(), &body).map(Box::new);
+            Deadline::new(pools.rules.settings.request_timeout.to_std(), &body).map(Box::new);
         let mut request = Request::from_parts(parts, body);
         let delivery = Delivery {
-            settings: &current.rules.settings,
-            upstreams: &current.upstreams,
+            settings: &pools.rules.settings,
+            upstreams: &pools.upstreams,
             route: &route,
             logins: &client.logins,
             interim,
@@ -291,7 +297,7 @@ impl Worker {
             return Ok(ResponseSource::Instance(response));
         }
         *deadline = request_deadline;
-        pass_on(response, lease).map(ResponseSource::Instance)
+        stream_to_client(response, lease).map(ResponseSource::Instance)
     }
 
     /// Handles `101 Switching Protocols` by starting a tunnel between the client and the instance.
@@ -371,8 +377,10 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     .await;
 }
 
-/// A guard that tells the request's observer if the client disconnects before it has a response.
-/// The disconnect drops the request's future, and this guard with it.
+/// A guard that tells the request's observer if the client departs before it has a response.
+///
+/// There are two signs of that: a half-close, and a disconnect, which drops the request's future
+/// and this guard with it. The observer is told of each, so it may be told twice.
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,
@@ -386,11 +394,11 @@ impl WaitingClient<'_> {
     /// It registers no waker, because the same task reads from the client's socket and is woken
     /// anyway.
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
-        // Only HTTP/1 clients have a link. An HTTP/2 client that gives up resets its stream
-        // instead.
+        // An HTTP/2 client has no such connection state. If it gives up, it resets its stream.
+        let http1_connection = interim.link();
         let closed = poll_fn(|_| {
             if let Some(exchange) = self.exchange.get()
-                && interim.link().is_some_and(|link| link.has_ended())
+                && http1_connection.is_some_and(|connection| connection.has_ended())
             {
                 return Poll::Ready(exchange);
             }

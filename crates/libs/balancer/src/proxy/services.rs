@@ -2,11 +2,12 @@
 //!
 //! The balancer does not read the catalog itself. For each new service, it sends an `Instances`
 //! handle to its owner, the code that runs it. The owner then follows the service: it watches the
-//! catalog, and supplies the instances through the handle. Requests read the latest instances from
-//! a watch channel, as a `Selection`, which also chooses among them.
+//! catalog, and supplies the instances through the handle. Requests read them as a `Selection`.
 //!
-//! A balancer with `service = "*"` selects the service by the host name in each request. It adds a
-//! service at the first request for it, and forgets one that stays unused for a while.
+//! A balancer with `service = "*"` adds a service at the first request with that host name. Either
+//! side can end such a service:
+//! - The balancer drops one that stays unused. The handle then tells the owner to stop.
+//! - The owner drops the handle of one without instances. A later request then adds it afresh.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -82,10 +83,10 @@ pub(super) struct Service {
 /// as JSON.
 #[derive(Clone, Debug)]
 pub struct Instances {
-    service: String,
+    name: String,
     /// The service in which this handle stores the instances. The reference is weak, because the
     /// balancer drops a service that it no longer needs.
-    record: Weak<Service>,
+    service: Weak<Service>,
     /// This channel closes when the balancer drops the service.
     changes: watch::Receiver<Arc<Selection>>,
     by_host: bool,
@@ -187,21 +188,14 @@ impl Services {
                 continue;
             }
             let earlier = other.selection.borrow().clone();
+            // `get` also makes the owner follow the service, even if there is nothing to copy.
             let Some(successor) = self.get(name) else {
                 continue;
             };
             if !earlier.is_known {
                 continue;
             }
-            successor.selection.send_if_modified(|current| {
-                let awaits_first_read = !current.is_known;
-                if awaits_first_read {
-                    // Until the catalog has been read, use the instances that were known before the
-                    // reload, but with the new settings.
-                    *current = Arc::new(current.take_over(&earlier, now()));
-                }
-                awaits_first_read
-            });
+            successor.use_until_first_read(&earlier);
         }
     }
 
@@ -276,16 +270,30 @@ fn now_ms() -> u64 {
 }
 
 impl Service {
-    /// Returns true if requests may keep using this service. One that the catalog lacks is kept
-    /// only for `MISSING_MS_MAX` after its creation, so that the catalog is then asked again.
+    /// Returns true if requests may keep using this service, and false if it must be added afresh.
+    ///
+    /// The owner stops following a service that the catalog lacks. Such a service is reused only
+    /// until `MISSING_MS_MAX` after its creation, so that the catalog is then asked again.
     fn is_reusable(&self, now_ms: u64) -> bool {
         self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
     }
 
-    /// Returns true while a task watches this service in the catalog, or a request waits for its
-    /// first catalog read. Both hold a receiver of `selection`.
+    /// Returns true while the owner holds the service's `Instances` handle, or a request waits for
+    /// the first catalog read. Both hold a receiver of `selection`.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
+    }
+
+    /// Lets requests use the instances from before a reload, with the new settings. Does nothing if
+    /// the catalog has already been read since the reload.
+    fn use_until_first_read(&self, earlier: &Selection) {
+        self.selection.send_if_modified(|current| {
+            let awaits_first_read = !current.is_known;
+            if awaits_first_read {
+                *current = Arc::new(current.take_over(earlier, now()));
+            }
+            awaits_first_read
+        });
     }
 
     /// Returns the service's instances. If the balancer has not read them from the catalog yet,
@@ -304,11 +312,10 @@ impl Service {
 
 impl Instances {
     pub(super) fn of(service: &Arc<Service>, by_host: bool) -> Instances {
-        let record = Arc::downgrade(service);
         let changes = service.selection.subscribe();
         Instances {
-            service: service.name.clone(),
-            record,
+            name: service.name.clone(),
+            service: Arc::downgrade(service),
             changes,
             by_host,
         }
@@ -322,13 +329,15 @@ impl Instances {
 
     /// The name of the service.
     pub fn service(&self) -> &str {
-        &self.service
+        &self.name
     }
 
-    /// Replaces the instances. Requests in progress at removed instances finish normally. Returns
-    /// false if the balancer no longer needs this service.
+    /// Replaces the instances. Requests in progress at removed instances finish normally.
+    ///
+    /// Returns false only if the balancer has dropped this service. Unlike with `set_rows`, an
+    /// empty list does not ask the caller to stop.
     pub fn set(&self, instances: Vec<Instance>) -> bool {
-        let Some(service) = self.record.upgrade() else {
+        let Some(service) = self.service.upgrade() else {
             return false;
         };
         let changed = service.selection.borrow().update(instances, now());
@@ -350,7 +359,7 @@ impl Instances {
         let Ok(rows) = Instances::decode(answer) else {
             return BTreeSet::new();
         };
-        if self.record.strong_count() == 0 {
+        if self.service.strong_count() == 0 {
             return BTreeSet::new();
         }
         self.nodes_missing_from(&rows)
@@ -389,9 +398,9 @@ impl Instances {
             }
             Err(error) => {
                 // Return `None` if the balancer has dropped this service.
-                let _service = self.record.upgrade()?;
+                let _service = self.service.upgrade()?;
                 tracing::warn!(
-                    service = self.service, %error,
+                    service = self.name, %error,
                     "a load balancer cannot read its instances; it uses the last known ones"
                 );
                 Some(UPDATE_PAUSE_MAX)
@@ -419,7 +428,7 @@ impl Instances {
         departed_nodes: &BTreeSet<String>,
         is_hidden: bool,
     ) -> bool {
-        let Some(service) = self.record.upgrade() else {
+        let Some(service) = self.service.upgrade() else {
             return false;
         };
         let mut selection = service

@@ -273,7 +273,7 @@ impl ServerLink {
     pub fn contact(&self) -> Contact {
         let state = self.state();
         let LastContact {
-            at,
+            at: received_at,
             leader,
             last_contact_ms,
             ..
@@ -284,7 +284,10 @@ impl ServerLink {
                 last_contact_ms,
             };
         }
-        let silence = self.clock.now().saturating_sub(at.unwrap_or_default());
+        let silence = self
+            .clock
+            .now()
+            .saturating_sub(received_at.unwrap_or_default());
         Contact {
             known_leader: false,
             last_contact_ms: last_contact_ms + whole_ms(silence),
@@ -350,10 +353,13 @@ impl ServerLink {
     ) -> Result<T, ClusterError> {
         match request(caller.clone()).await {
             Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
+                // `UnknownRequest` does not say what the server failed to decode. Find out with a
+                // request that all servers with ACL support know.
                 let rules = self.request_rules(caller, Consistency::Stale).await;
                 let supports_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
                 // Drop the token only for a server that is too old to know tokens. Otherwise the
-                // request would wrongly run with anonymous permissions.
+                // request would wrongly run with anonymous permissions, so it is repeated
+                // unchanged, and the caller gets the result of that second attempt.
                 let caller = if supports_tokens {
                     caller.clone()
                 } else {
@@ -365,8 +371,9 @@ impl ServerLink {
         }
     }
 
-    /// Sends an encoded request to a server, and returns its `Reply`. Use this for requests such as
-    /// writes, but not for queries, whose results arrive in another format.
+    /// Sends an encoded request to a server, and returns its `Reply`, which counts as shown to a
+    /// client. Use this for requests such as writes, but not for queries, whose results arrive in
+    /// another format.
     pub async fn request_reply(
         self: &Arc<Self>,
         kind: RequestKind,
@@ -400,8 +407,8 @@ impl ServerLink {
     /// first, so the status is there when the read completes.
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
-        // A status request does not wait for a connection to a server. A read does, unless the
-        // servers already count as unreachable.
+        // A status request does not wait while the link is connecting. A read does, so use one to
+        // wait for the connection.
         if !self.state().requests.is_connected() {
             read().await?;
         }
@@ -413,8 +420,10 @@ impl ServerLink {
     }
 
     /// Sends a query to a server for the agent's own purposes, and not for one of its HTTP or DNS
-    /// clients. The answer is not cached. If no server is reachable, this fails immediately instead
-    /// of waiting for one.
+    /// clients. The answer is not cached.
+    ///
+    /// The query waits while the link is connecting, but fails once the servers count as
+    /// unreachable.
     pub async fn request_own(
         self: &Arc<Self>,
         query: &Query,
@@ -432,15 +441,18 @@ impl ServerLink {
             after: ANSWER_AT_ONCE,
             seen_at,
         };
-        // `RequestKind::Stale` only makes the read fail at once if no server is reachable. The
-        // server still follows `consistency`.
-        self.request_rows(RequestKind::Stale, Source::Agent, read)
+        // The kind only decides what happens during an outage. The server follows `consistency`.
+        let fails_if_unreachable = RequestKind::Stale;
+        self.request_rows(fails_if_unreachable, Source::Agent, read)
             .await?
             .decode()
             .await
     }
 
     /// Sends a read to a server, and returns the rows of its answer without decoding them.
+    ///
+    /// Some reads are for the agent itself, so a caller that returns the rows to a client must call
+    /// `note_shown`.
     pub async fn request_rows(
         self: &Arc<Self>,
         kind: RequestKind,
@@ -535,6 +547,7 @@ impl ServerLink {
         let tls = has_tls.then_some(true);
         tracing::info!(%address, datacenter, tls, "connected to a server");
         self.clear_refusal();
+        // `on_closed` sets `is_loss_reported` when an outage begins, so it marks the outage too.
         let ends_outage = std::mem::take(&mut self.state().is_loss_reported);
         // Tell the server that this agent supports ACL tokens. Otherwise the server assumes an
         // older version of Tribune, which cannot decode "permission denied" errors, and sends
@@ -550,6 +563,8 @@ impl ServerLink {
 
     /// Handles a connection that has closed, or could not be opened.
     fn on_closed(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, error: &io::Error) {
+        // This does the work of `step` by hand, because more must follow the effects under the
+        // same lock.
         let is_new_outage = {
             let mut state = self.state();
             state.requests.closed(self.clock.now(), id);

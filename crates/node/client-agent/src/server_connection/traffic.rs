@@ -1,11 +1,11 @@
 //! Sends a client agent's requests to the servers, and matches the answers to the waiting callers.
 //!
 //! Each request has a number, which the server repeats in the head of its answer. A long answer
-//! arrives in several parts, and a streaming request gets many answers. A server also reports the
-//! cluster's status without being asked.
+//! arrives in several parts, and a streaming request gets many answers.
 //!
-//! The head of each message names the leader, and `contact.leader` keeps the latest such name. If
-//! it differs from `status_leader`, the leader of the last requested status, the agent asks again.
+//! The cluster's status arrives in two ways. The agent asks for it on a timer, and also whenever an
+//! answer's head names another leader than `status_leader`. A server also sends *reports* of the
+//! status without being asked, which postpone that timer.
 
 use std::io;
 use std::sync::Arc;
@@ -31,6 +31,10 @@ use super::parts::Parts;
 /// Long answers arrive in parts. This limits the total size of the partly received answers on one
 /// connection.
 const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
+
+/// A request's `answered` field holds the number up to which the agent will not retry its writes.
+/// Control messages send this value, which claims nothing.
+const NO_WRITES_FINISHED: u64 = 0;
 
 /// The mutable state of the link to the servers: its requests, its connections, and what a server
 /// last reported about the leader and the cluster.
@@ -81,7 +85,8 @@ impl Traffic {
             return self.receive_report(now, id, &head, &bytes);
         }
         self.note_contact(now, id, &head);
-        if self.status_leader != head.leader {
+        let is_status_outdated = self.status_leader != head.leader;
+        if is_status_outdated {
             self.requests.refresh_status(now);
         }
         if head.content == Content::Part {
@@ -134,9 +139,10 @@ impl Traffic {
             return PendingWork::Handled;
         }
 
-        // A stream gets here only if its channel is full or closed. It is then cancelled, and its
-        // consumer opens a new one from the last change that it received.
-        let finished = if received.is_failure() && !is_stream {
+        // A stream gets here only if its channel is full or closed. It then ends whatever the
+        // answer says, and its consumer opens a new one from the last change that it received.
+        let is_failed_request = received.is_failure() && !is_stream;
+        let finished = if is_failed_request {
             // If the request was also sent to another server, which may still succeed, `refused`
             // keeps it waiting.
             self.requests.refused(id, number)
@@ -145,6 +151,7 @@ impl Traffic {
             // second server also got the write, `declined` keeps it waiting for that reply.
             self.requests.declined(id, number)
         } else {
+            // `answered` ends the request or the stream, without waiting for another server.
             self.requests.answered(id, number)
         };
         if is_stream {
@@ -189,7 +196,8 @@ impl Traffic {
     /// Stores one part of a long answer until the others have arrived.
     ///
     /// If the answer to a read exceeds the agent's memory limit, that read fails at once. Waiting
-    /// for memory would hold up the short answers on the same connection.
+    /// for memory would hold up the short answers on the same connection. Other requests are bound
+    /// only by `PARTS_BYTES_MAX`, beyond which the whole connection fails.
     fn add_part(
         &mut self,
         now: Duration,
@@ -216,15 +224,7 @@ impl Traffic {
         );
         if is_read && !answer.has_room() {
             parts.remove(&number);
-            self.send_work(id, number, &AgentWork::Cancel);
-            let callers = self
-                .requests
-                .answered(id, number)
-                .map(|request| request.callers);
-            return Ok(PendingWork::Answer(
-                callers.unwrap_or_default(),
-                Err(ClusterError::Overloaded),
-            ));
+            return Ok(self.fail_as_overloaded(id, number));
         }
 
         let total_bytes: usize = parts.values().map(|answer| answer.as_ref().len()).sum();
@@ -236,13 +236,23 @@ impl Traffic {
         Ok(PendingWork::Handled)
     }
 
+    /// Ends a read whose answer does not fit in memory, and tells the server to stop sending it.
+    fn fail_as_overloaded(&mut self, id: ConnectionId, number: u64) -> PendingWork {
+        self.send_work(id, number, &AgentWork::Cancel);
+        let finished = self.requests.answered(id, number);
+        let callers = finished.map(|request| request.callers);
+        PendingWork::Answer(callers.unwrap_or_default(), Err(ClusterError::Overloaded))
+    }
+
+    /// Records that a message has arrived, and what its head says about the leader and the log.
     fn note_contact(&mut self, now: Duration, id: ConnectionId, head: &AnswerHead) {
         self.requests.received(now, id);
+        let log_position = head.at;
         self.contact = LastContact {
             at: Some(now),
             leader: head.leader,
             last_contact_ms: head.last_contact_ms,
-            seen_at: self.contact.seen_at.max(head.at),
+            seen_at: self.contact.seen_at.max(log_position),
             ..self.contact
         };
     }
@@ -286,8 +296,7 @@ impl Traffic {
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
         let request = SentRequest {
             number,
-            // A control message does not say which writes the agent has stopped waiting for.
-            answered: 0,
+            answered: NO_WRITES_FINISHED,
             remaining: Duration::ZERO,
             body: agent_message::encode(work).into(),
         };

@@ -102,10 +102,18 @@ impl Latest {
     fn can_join(&self, reader: Position) -> bool {
         match &self.fetched {
             Ok(Some(_)) => true,
-            Ok(None) => self.quiet_from.index <= reader.whole_index(),
+            Ok(None) => has_received_all_up_to(reader, self.quiet_from),
             Err(_) => false,
         }
     }
+}
+
+/// Returns true if a subscriber at `reader` has all changes of the writes up to `point`.
+///
+/// One write can make several changes, and a subscriber may have only some of them. Its
+/// `whole_index` is the last write that it has received completely.
+fn has_received_all_up_to(reader: Position, point: Position) -> bool {
+    point.index <= reader.whole_index()
 }
 
 /// The point in the history of changes after which a new `FeedReader` starts to receive them.
@@ -132,6 +140,8 @@ impl ReaderStart {
 pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
+    /// The point up to which this subscriber has all changes. It moves forward when `next` returns
+    /// a batch, when the group's task has sent one directly, and over writes that changed nothing.
     position: Position,
     /// The value of `Latest::rewind_count` that this subscriber last saw.
     rewind_count: u64,
@@ -148,9 +158,9 @@ pub struct FeedReader {
 pub async fn read(
     cluster: &dyn Cluster,
     query: FeedQuery,
-    read: Read,
+    options: Read,
 ) -> Result<Rows<Batch>, ClusterError> {
-    batch_of(cluster.ask(Query::Feed(Box::new(query)), read).await?)
+    batch_of(cluster.ask(Query::Feed(Box::new(query)), options).await?)
 }
 
 /// Extracts the list of changes from the answer to a `Query::Feed`, without copying it.
@@ -227,6 +237,16 @@ impl FeedReader {
         }));
     }
 
+    /// Makes this subscriber fetch the changes that it has missed with a query of its own.
+    fn fetch_missed_changes(&mut self) {
+        let source = self.group.source.clone();
+        let after = self.position;
+        self.catching_up = Some(Box::pin(async move {
+            let no_wait = None;
+            source.try_fetch(after, no_wait).await
+        }));
+    }
+
     /// Registers `send_now`, a function that writes changes straight to this subscriber's
     /// connection.
     ///
@@ -253,13 +273,13 @@ impl FeedReader {
         if may_have_lost_writes {
             return self.position;
         }
-        // A subscriber between `quiet_from` and `quiet_until` can skip to `quiet_until` without
-        // missing anything. One write can make several changes, so `whole_index` gives the last
-        // write that the subscriber has received completely.
-        let is_in_quiet_stretch = quiet_from.index <= self.position.whole_index()
+        // A subscriber can skip to `quiet_until` if it has the last change, and if that does not
+        // move it back before a write that it has begun to receive.
+        let is_in_quiet_stretch = has_received_all_up_to(self.position, quiet_from)
             && self.position.index <= quiet_until.index;
         // `place` is set for a position in the middle of one write's changes.
         let ends_after_whole_write = quiet_until.place.is_none();
+        // A query for missed changes continues from the current position, which must not move.
         let is_catching_up = self.catching_up.is_some();
         // Positions have the same scope if they were read from the same cluster, with the same ACL
         // permissions.
@@ -277,13 +297,14 @@ impl FeedReader {
     pub async fn next(&mut self) -> Result<Rows<Batch>, ClusterError> {
         loop {
             let batch = match &mut self.catching_up {
-                Some(read) => {
-                    let batch = read.await;
+                Some(catching_up) => {
+                    let batch = catching_up.await;
                     self.catching_up = None;
                     batch?
                 }
                 None => self.next_of_group().await?,
             };
+            // Both sources return `None` to have this loop look again.
             if let Some(batch) = batch {
                 self.position = batch.end;
                 if !batch.is_empty() {
@@ -322,12 +343,7 @@ impl FeedReader {
             None => false,
         };
         if has_missed_changes {
-            let source = self.group.source.clone();
-            let after = self.position;
-            self.catching_up = Some(Box::pin(async move {
-                let no_wait = None;
-                source.read(after, no_wait).await
-            }));
+            self.fetch_missed_changes();
             return Ok(None);
         }
         if let Some(send_now) = &self.send_now {
@@ -409,7 +425,7 @@ impl Drop for Group {
 impl FeedSource {
     /// Fetches the next changes after `after`, a position in the history of changes. If the query
     /// fails temporarily or makes no progress, pauses and returns `None`.
-    async fn read(
+    async fn try_fetch(
         &self,
         after: Position,
         wait_max: Option<Duration>,
@@ -495,7 +511,7 @@ async fn follow(
         BOOKMARK_INTERVAL
     };
     loop {
-        let batch = match source.read(position, Some(wait_max)).await {
+        let batch = match source.try_fetch(position, Some(wait_max)).await {
             Ok(Some(batch)) => batch,
             Ok(None) => continue,
             Err(error) => {
@@ -526,9 +542,11 @@ async fn follow(
             has_news
         });
         if has_news {
+            // Each subscriber holds a receiver of `latest`.
             let subscribers = u32::try_from(latest.receiver_count()).unwrap_or(u32::MAX);
             let pause = READER_TIME * subscribers;
             let until = Instant::now() + pause;
+            // A subscriber to which the batch cannot be written directly is woken to take it.
             direct.offer(from, &batch).await;
             if pause >= PAUSE_MIN {
                 sleep_until(until).await;

@@ -42,24 +42,31 @@ pub use self::session::Session;
 use super::frame;
 use super::stream::{Stream, set_options};
 
+// A connection begins with these bytes, in this order:
+//
+//     [TLS and a TLS handshake]  PROTOCOL  [PROOFS]  purpose  [challenge]
+//
+// TLS is optional. Old versions send neither `PROOFS` nor a challenge.
+
 /// The first byte of a connection on which TLS follows, as in Consul.
 const TLS: u8 = 3;
 /// The first byte of a bare TLS handshake, which tools such as `openssl s_client` begin with.
 const TLS_HANDSHAKE: u8 = 22;
 /// The first byte of a connection in Tribune's protocol. Consul's protocols use 0 to 9, and TLS 22.
 pub const PROTOCOL: u8 = 0xA7;
-/// The byte with which a peer announces that a connection is for a client agent's requests.
-/// Connections between servers use other values, such as 1 for Raft messages.
-pub const CLIENT_AGENTS: u8 = 4;
-/// The byte with which a client agent announces that it connects to ask for its certificate.
-pub const CERTIFICATES: u8 = 6;
-/// Sent instead of `CLIENT_AGENTS` if both ends are to authenticate with the gossip key of the WAN
-/// pool, and not with that of the local pool.
-const WITH_WAN_KEY: u8 = 7;
-/// Announces that the connecting end will prove that it knows the gossip key. A connection then
-/// begins with `PROTOCOL`, `PROOFS`, the purpose byte and a challenge. Old versions send the
-/// purpose byte directly after `PROTOCOL`, so no purpose may have this value.
+/// Announces that the connecting end will prove that it knows the gossip key. Old versions send
+/// the purpose byte in its place, so no purpose may have this value.
 const PROOFS: u8 = 5;
+
+/// The purpose byte of a connection for a client agent's requests. Connections between servers use
+/// other values, such as 1 for Raft messages.
+pub const CLIENT_AGENTS: u8 = 4;
+/// The purpose byte with which a client agent connects to ask for its certificate.
+pub const CERTIFICATES: u8 = 6;
+/// The purpose byte that replaces `CLIENT_AGENTS` if both ends are to authenticate with the gossip
+/// key of the WAN pool, and not with that of the local pool.
+const WITH_WAN_KEY: u8 = 7;
+
 /// A server that refuses a peer's TLS setup sends this text, followed by one byte for the
 /// `TlsFault`. Together they replace the random challenge that the peer expects in the handshake.
 const REFUSED_CHALLENGE: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
@@ -270,7 +277,8 @@ impl PortAccess {
             // Requests need the certificate that this agent gets from a server after it starts, so
             // wait for that. The wait cannot fail, because the sender lives as long as the
             // settings.
-            let mut certificate = tls.settings.own.0.subscribe();
+            let own_certificate = &tls.settings.own.0;
+            let mut certificate = own_certificate.subscribe();
             let _ = certificate.wait_for(Option::is_some).await;
         }
         let socket = connect(address).await?;
@@ -417,8 +425,8 @@ impl PortAccess {
         }
 
         let (purpose, peer_challenge) = read_purpose(&mut stream).await?;
-        let tls_purpose = tls_purpose_of(purpose);
-        let role = match self.admit(&tls, &stream, tls_purpose) {
+        let certificate_rules = certificate_rules_of(purpose);
+        let role = match self.admit(&tls, &stream, certificate_rules) {
             Ok(role) => role,
             Err(fault) => {
                 let reason = fault.explain("the agent", &tls.settings.server_name);
@@ -463,7 +471,7 @@ impl PortAccess {
         } else {
             purpose
         };
-        let session = Session::new(&stream, tls_changes, Some((tls_purpose, role)));
+        let session = Session::new(&stream, tls_changes, Some((certificate_rules, role)));
         Ok(Some(OpenConnection {
             stream,
             purpose,
@@ -472,18 +480,14 @@ impl PortAccess {
         }))
     }
 
-    /// Checks that the peer's certificate allows a connection for `purpose`, and returns its role.
-    fn admit(
-        &self,
-        tls: &PortTls,
-        stream: &Stream,
-        purpose: Purpose,
-    ) -> Result<PeerRole, TlsFault> {
+    /// Checks the peer's certificate against the `rules` for this kind of connection, and returns
+    /// the peer's role.
+    fn admit(&self, tls: &PortTls, stream: &Stream, rules: Purpose) -> Result<PeerRole, TlsFault> {
         let view = self.state.get().map(|state| state());
         let built_in_roots = view.as_ref().map_or(&[][..], |view| view.connect().roots());
         tls.admit(
             stream.certificates(),
-            purpose,
+            rules,
             UnixTime::now(),
             built_in_roots,
         )
@@ -535,22 +539,21 @@ impl PortAccess {
     fn report_failed_tls(&self, tls: &PortTls, peer: IpAddr, error: io::Error) -> io::Error {
         // If this server has no certificate, that must be the cause, because the handshake then
         // fails before the peer sends its own.
-        let lacks_own_certificate = tls.settings.own.0.borrow().is_none();
+        let own_certificate = &tls.settings.own.0;
+        let lacks_own_certificate = own_certificate.borrow().is_none();
         let fault = if lacks_own_certificate {
             Some(TlsFault::NoCertificate)
         } else {
             fault_of(&error)
         };
         // `InvalidCertificate` means that rustls could not use the peer's certificate, for example
-        // because it is malformed.
+        // because it is malformed. So it does not occur if this server lacks its own.
         let is_peer_at_fault = matches!(
             rustls_error(&error),
             Some(rustls::Error::InvalidCertificate(_))
         );
-        if is_peer_at_fault {
-            self.note_uncertified(peer);
-        }
         let who = if is_peer_at_fault {
+            self.note_uncertified(peer);
             "the agent"
         } else {
             "this server"
@@ -567,16 +570,17 @@ impl PortAccess {
     /// peer may be a gossip member whose version of Tribune is too old to send such a proof.
     fn admit_old(&self, purpose: u8, endpoints: Endpoints) -> io::Result<()> {
         let old = self.old_agents();
+        // For every other purpose, the peer must have the address of an old server.
         let is_client = purpose == CLIENT_AGENTS;
-        let old_addresses = old.running(is_client);
+        let addresses_of_old_agents = old.running(is_client);
         let accepts_plain_gossip = self.keyring.borrow().accepts_plain_text();
-        if endpoints.peer_may_be_at(old_addresses) {
+        if endpoints.peer_may_be_at(addresses_of_old_agents) {
             return Ok(());
         }
         // An old agent may connect from a different address than it advertises. If the pool allows
         // unencrypted gossip, anyone can join it without a key, so insisting on the address would
         // protect nothing.
-        if accepts_plain_gossip && !old_addresses.is_empty() {
+        if accepts_plain_gossip && !addresses_of_old_agents.is_empty() {
             return Ok(());
         }
         let reason = "it did not prove that it has the gossip key; if it is an agent of this \
@@ -585,7 +589,7 @@ impl PortAccess {
     }
 
     /// Verifies `proof`, the HMAC with which the peer at `address` shows that it knows the gossip
-    /// key.
+    /// key. Both ends use this, and log the same refusal, in which "agent" may also mean a server.
     fn verify(&self, claim: &Claim, proof: &[u8], address: IpAddr) -> io::Result<()> {
         if claim.is_proven(&self.keys_for(claim.purpose), proof) {
             return Ok(());
@@ -674,7 +678,7 @@ async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
 }
 
 /// Returns which rules for certificates apply to a connection with this purpose byte.
-fn tls_purpose_of(purpose: u8) -> Purpose {
+fn certificate_rules_of(purpose: u8) -> Purpose {
     match purpose {
         CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
         CERTIFICATES => Purpose::Certificate,

@@ -5,8 +5,8 @@
 //!   only a shared *setup token*, so its agent makes up a secret, which `add_node` turns into the
 //!   node's ACL token. That token's accessor is derived from the node name, so each name can be
 //!   claimed only once.
-//! - A *permit* (`KeeperNote`), with which agents exchange cached service instances with each other
-//!   while no server is reachable.
+//! - A *permit* (a signed `Note`, asked for with `KeeperNote`), with which agents exchange cached
+//!   service instances with each other while no server is reachable.
 
 mod diagnosis;
 mod mode;
@@ -221,14 +221,17 @@ impl mesh::MeshHost for Server {
         CurrentContext::of(self)
     }
 
+    /// True if the configuration entry `id` exists only in this datacenter, and not in the primary.
     fn is_own(&self, id: &tribune_state::replication::RowId) -> bool {
         federation_driver::state(self).is_own(&self.view(), id)
     }
 
+    /// True if other datacenters may copy this datacenter's configuration entries.
     fn is_source(&self) -> bool {
         federation_driver::is_source(self)
     }
 
+    /// Waits while it is unclear which datacenter is the primary.
     fn await_owner(&self, until: tokio::time::Instant) -> BoxFuture<'_, ()> {
         Box::pin(federation_driver::await_owner(self, until))
     }
@@ -304,6 +307,7 @@ async fn send_event(
             limit: EVENT_BYTES_MAX,
         });
     }
+    // Events travel by gossip, so a server without a gossip pool does not support this call.
     let pool = settings.lan.as_ref().ok_or(ClusterError::UnknownRequest)?;
     pool.copy_event_for_consul(&name, &payload).await;
     pool.send_event(name, payload)
@@ -361,7 +365,7 @@ fn sign_keeper_permit(
     } else {
         PERMIT_MS_WITHOUT_ACLS
     };
-    let note = Note {
+    let permit = Note {
         certificate,
         until_ms: wall_ms() + life_ms,
         is_checked: is_token_checked,
@@ -373,9 +377,9 @@ fn sign_keeper_permit(
     if !server.contact().known_leader {
         return None;
     }
-    let signature = signatures::sign(root, &note)?;
+    let signature = signatures::sign(root, &permit)?;
     let keys = ServerKeys::of(view.connect().roots().iter().map(|root| &**root));
-    Some(CallOutcome::KeeperNote(note, signature, keys))
+    Some(CallOutcome::KeeperNote(permit, signature, keys))
 }
 
 /// Replaces the active root of the built-in CA.
@@ -453,8 +457,9 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
         return Err(reason.into());
     }
 
-    let caller = caller.clone().of_client_agent();
-    let resolve_permissions = || server.permissions(caller.clone(), Consistency::Default);
+    // `of_client_agent` makes an agent anonymous if it claims to be a server.
+    let agent_token = caller.clone().of_client_agent();
+    let resolve_permissions = || server.permissions(agent_token.clone(), Consistency::Default);
     let permissions = match (resolve_permissions().await, new_node) {
         // A new machine's agent has made up its token's secret, so that token is denied at first.
         // Create it on the authority of the setup token, and look up the permissions again.
@@ -513,7 +518,7 @@ async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, 
 /// limit. The returned certificate includes its chain.
 ///
 /// When one of Consul's agents asks a Tribune server for a certificate, that server makes this call
-/// on the agent's behalf. Nobody else may make it, so it fails unless `caller` is `Caller::Server`.
+/// on the agent's behalf. Nobody else may make it, so other callers are told that it is unknown.
 async fn sign_agent(
     server: &Server,
     request: &CertificateRequest,
@@ -539,6 +544,7 @@ async fn sign_agent(
                 index: view.index(),
             }))
         }
+        // A cluster that is not ready is a temporary state, like one without a leader.
         Err(AgentRefusal::NotReady(_)) => Err(ClusterError::NoLeader),
         Err(error) => Ok(CallOutcome::Failed(error.to_string())),
     }
@@ -625,35 +631,41 @@ async fn add_node(
     };
 
     let (accessor, row) = new_node_token(server, request);
-    if is_new && is_uuid(node_id) {
-        let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
-        match cluster
-            .propose(command, Write::of_server())
-            .await
-            .map_err(|error| error.to_string())?
-        {
-            Outcome::Acl(_) => {
-                tracing::info!(node, accessor, "created a token for a new node");
-                return Ok(());
-            }
-            Outcome::Refused(refusal) => return Err(refusal.to_string().into()),
-            // A token with the same accessor id exists, so another agent has claimed this node
-            // name.
-            _ => {}
-        }
+    if !is_new || !is_uuid(node_id) {
+        return Err(name_taken(node));
     }
-    Err(format!(
+    // `BuiltIn` writes a row only if it does not exist yet, so only one agent can claim a name.
+    let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
+    let outcome = cluster.propose(command, Write::of_server()).await;
+    match outcome.map_err(|error| error.to_string())? {
+        Outcome::Acl(_) => {
+            tracing::info!(node, accessor, "created a token for a new node");
+            Ok(())
+        }
+        Outcome::Refused(refusal) => Err(refusal.to_string().into()),
+        // A token with the same accessor id exists, so another agent has claimed this node name.
+        _ => Err(name_taken(node)),
+    }
+}
+
+/// The refusal for an agent that cannot show that it is the first to use its node name.
+fn name_taken(node: &str) -> AgentRefusal {
+    format!(
         "the node name {node:?} is already taken; choose another one, or set acl.tokens.agent to a \
          token with node:write for it. If this machine replaces one that was set up in the same \
          way, run `tribune operator readmit {node}`"
     )
-    .into())
+    .into()
 }
 
 /// Builds the ACL token for a new node. The node's agent has chosen the token's secret, and sent it
 /// in `request`. Returns the token's accessor id and its row.
 fn new_node_token(server: &Server, request: &CertificateRequest) -> (String, AclRow) {
-    let CertificateRequest { node, caller, .. } = request;
+    let CertificateRequest {
+        node,
+        caller: new_secret,
+        ..
+    } = request;
     let datacenter = server.profile.datacenter.clone();
     let node_grant = Grant::Node {
         name: node.clone(),
@@ -681,7 +693,7 @@ fn new_node_token(server: &Server, request: &CertificateRequest) -> (String, Acl
         },
     ];
     let details = TokenDetails {
-        secret: caller.expose().into(),
+        secret: new_secret.expose().into(),
         grants,
         ..TokenDetails::default()
     };

@@ -43,6 +43,8 @@ pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 /// The limit is short because the check runs while Tribune takes over from Consul, when neither of
 /// them accepts writes.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
+/// The pause before this server tries again to catch up with a leader.
+const CATCH_UP_RETRY_TIME: Duration = Duration::from_millis(250);
 /// How long the response to a change of the mode waits for all servers to update their gossip tags.
 const TAGS_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -73,6 +75,17 @@ enum ModeRefusal {
          `tribune migrate run`, or restore a snapshot. To begin without data, add -force"
     )]
     NoData,
+}
+
+/// Why the cluster's mode has not been changed.
+#[derive(Debug, thiserror::Error)]
+enum ChangeError {
+    /// The change is not safe, for a reason that the operator is told.
+    #[error(transparent)]
+    Refused(#[from] ModeRefusal),
+    /// The cluster could not process the request, for example for lack of a leader.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
 }
 
 /// Whether a cluster that is taking over from Consul must have received data, by a migration or a
@@ -117,8 +130,12 @@ fn answer(
         match change {
             Some(change) => {
                 permissions.require(Resource::Operator.write(""))?;
-                if let Err(error) = carry_out(server, &change, needs_data, caller).await? {
-                    return Ok(CallOutcome::Failed(error.to_string()));
+                match carry_out(server, &change, needs_data, caller).await {
+                    Ok(()) => {}
+                    Err(ChangeError::Refused(refusal)) => {
+                        return Ok(CallOutcome::Failed(refusal.to_string()));
+                    }
+                    Err(ChangeError::Cluster(error)) => return Err(error),
                 }
             }
             None => {
@@ -132,7 +149,8 @@ fn answer(
     })
 }
 
-/// Returns once the state of this server has everything that was committed before the call.
+/// Returns once the state of this server has everything that was committed before the call. A
+/// server that still lags fails with `NoLeader`, as if it could not reach the leader.
 async fn catch_up(server: &Server) -> Result<(), ClusterError> {
     let system = <dyn Cluster>::read(server, query::system(), Read::of(&Caller::Server)).await?;
     // A server that is far behind forwards reads to the leader. A successful read therefore does
@@ -148,37 +166,31 @@ async fn catch_up(server: &Server) -> Result<(), ClusterError> {
 /// current mode.
 pub async fn await_current(server: &Server) {
     while catch_up(server).await.is_err() {
-        tokio::time::sleep(PROBE_TIME_MAX).await;
+        tokio::time::sleep(CATCH_UP_RETRY_TIME).await;
     }
 }
 
 /// Changes the cluster's mode.
-///
-/// The outer error means that the cluster could not process the request, for example for lack of a
-/// leader. The inner error explains to the operator why the change is refused.
 async fn carry_out(
     server: &Server,
     change: &ModeChange,
     needs_data: NeedsData,
     caller: Caller,
-) -> Result<Result<(), ModeRefusal>, ClusterError> {
+) -> Result<(), ChangeError> {
     catch_up(server).await?;
     if !access::await_level(server, LEVEL_STANDBY).await {
-        return Ok(Err(ModeRefusal::EarlierVersion));
+        return Err(ModeRefusal::EarlierVersion.into());
     }
     if change.mode == api::Mode::Serving
         && needs_data == NeedsData::Yes
         && awaits_data(&server.view())
     {
-        return Ok(Err(ModeRefusal::NoData));
+        return Err(ModeRefusal::NoData.into());
     }
 
     let pool = server.profile.calls.lan.as_ref();
-    if let Some(pool) = pool
-        && let Err(error) =
-            verify_and_announce_stopped(pool, &server.profile.datacenter, change).await
-    {
-        return Ok(Err(error));
+    if let Some(pool) = pool {
+        verify_and_announce_stopped(pool, &server.profile.datacenter, change).await?;
     }
 
     let mode = match change.mode {
@@ -195,9 +207,11 @@ async fn carry_out(
     // The state machine refuses to change the cluster's mode only if some server runs a version of
     // Tribune that is too old to understand the command.
     if let Outcome::Refused(_) = outcome {
-        return Ok(Err(ModeRefusal::EarlierVersion));
+        return Err(ModeRefusal::EarlierVersion.into());
     }
 
+    // Standby only pauses the writes of a serving cluster, which goes on answering Consul's agents.
+    // So there is no change of gossip tags to wait for.
     if mode != Mode::Standby
         && let Some(pool) = pool
     {
@@ -210,7 +224,7 @@ async fn carry_out(
                 .await;
         }
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Verifies that the Consul servers that `change` needs stopped really are, and then announces by
@@ -223,20 +237,20 @@ async fn verify_and_announce_stopped(
     let members = pool.watch().borrow().clone();
     let census = PoolCensus::of(&members, datacenter);
     let tribune_servers = servers(&members);
-    let stopped = servers_to_probe(change, &census, &tribune_servers)?;
-    let probes = stopped
+    let consul_servers = servers_to_probe(change, &census, &tribune_servers)?;
+    let probes = consul_servers
         .iter()
-        .map(|server| probe(server, change, &tribune_servers));
+        .map(|consul_server| probe(consul_server, change, &tribune_servers));
     join_all(probes)
         .await
         .into_iter()
         .collect::<Result<(), _>>()?;
-    for server in stopped {
+    for stopped in consul_servers {
         tracing::info!(
-            server = server.name,
+            server = stopped.name,
             "telling all agents that Consul's server has stopped"
         );
-        pool.report_stopped(&server.name).await;
+        pool.report_stopped(&stopped.name).await;
     }
     Ok(())
 }
@@ -289,7 +303,7 @@ fn is_declared_stopped(change: &ModeChange, name: &str) -> bool {
 /// If a Tribune server now has the Consul server's address, a connection would reach Tribune and
 /// prove nothing. The Consul server then counts as stopped.
 async fn probe(
-    server: &ConsulServer,
+    consul_server: &ConsulServer,
     change: &ModeChange,
     tribune_servers: &[ModeServer],
 ) -> Result<(), ModeRefusal> {
@@ -298,19 +312,19 @@ async fn probe(
             .iter()
             .any(|tribune| tribune.alive && tribune.address == address.to_string())
     };
-    let Some(address) = server.address else {
+    let Some(address) = consul_server.address else {
         // A Consul server without an address cannot be tested, so treat it as unreachable.
-        return require_stopped(&server.name, ErrorKind::AddrNotAvailable, change);
+        return require_stopped(&consul_server.name, ErrorKind::AddrNotAvailable, change);
     };
     if is_taken(address) {
         return Ok(());
     }
     match connect(address).await {
         Ok(_) => Err(ModeRefusal::StillAnswers {
-            name: server.name.clone(),
+            name: consul_server.name.clone(),
             address,
         }),
-        Err(error) => require_stopped(&server.name, error.kind(), change),
+        Err(error) => require_stopped(&consul_server.name, error.kind(), change),
     }
 }
 
@@ -345,8 +359,8 @@ async fn await_tags(pool: &PoolHandle, is_cluster_serving: bool) {
     drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all_switched)).await);
 }
 
-/// True if the server's gossip tags invite Consul's agents in a serving cluster, or hide the server
-/// from them otherwise. A server without `serve_consul_agents` does not invite them in either case.
+/// True if the server is `offered` to Consul's agents in a serving cluster, or hidden from them
+/// otherwise. A server without the setting `serve_consul_agents` is not offered in either case.
 fn has_switched(server: &ModeServer, is_cluster_serving: bool) -> bool {
     if is_cluster_serving {
         server.offered || !server.serves_consul_agents
@@ -461,13 +475,15 @@ pub(super) fn servers(members: &Members) -> Vec<ModeServer> {
 /// Describes a member of the gossip pool. Returns `None` unless it is one of Tribune's servers.
 fn mode_server(member: &Member) -> Option<ModeServer> {
     let tags = &member.tags;
+    // `ROLE` is the tag that changes with the mode: a hidden server poses as a client in it.
+    let poses_as_server = tags.get(ROLE) == Some(ROLE_SERVER);
+    // Tribune sets `TRIBUNE_ROLE` only in gossip pools that Consul's agents can join.
+    let is_pool_open_to_consul = tags.get(TRIBUNE_ROLE).is_some();
     Some(ModeServer {
         address: server_address(member)?.to_string(),
         name: member.name.to_string(),
         alive: member.status != MemberStatus::Failed,
-        // Consul's agents use this node if `ROLE` marks it as a server, and if they can join the
-        // gossip pool. Tribune sets `TRIBUNE_ROLE` only in pools that they can join.
-        offered: tags.get(ROLE) == Some(ROLE_SERVER) && tags.get(TRIBUNE_ROLE).is_some(),
+        offered: poses_as_server && is_pool_open_to_consul,
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })
 }

@@ -69,6 +69,9 @@ const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(30);
 /// less than half of the agent's polling interval, so the agent need not ask for the status.
 const STATUS_INTERVAL_S: u64 = 2;
 
+/// A read's `after` is the index that the agent already has, or this value if it does not block.
+const NO_WAIT: u64 = 0;
+
 /// The state of one connected client agent, which the tasks of all its requests share.
 struct Agent {
     server: Server,
@@ -112,8 +115,7 @@ impl Agent {
     /// Reserves memory for a request. Returns `None` if that would exceed this agent's memory
     /// limit, or the limit for all agents together.
     fn reserve(&self, work: &AgentWork, bytes: usize) -> Option<RequestMemory> {
-        let is_blocking =
-            matches!(work, AgentWork::Read(read) | AgentWork::OwnRead(read) if read.after > 0);
+        let is_blocking = matches!(work, AgentWork::Read(read) | AgentWork::OwnRead(read) if read.after != NO_WAIT);
         let fixed = if is_blocking {
             WAIT_FIXED_BYTES
         } else {
@@ -233,7 +235,8 @@ impl AgentConnection {
         }
     }
 
-    /// Answers a control message at once, or spawns a task for any other request.
+    /// Answers a control message at once, and starts a subscription for `Follow`. Any other request
+    /// is normalised by `with_caller_and_origin`, and goes to `RequestHandler::run` in a new task.
     async fn start(&mut self, request: AgentRequest) {
         let AgentRequest {
             number,
@@ -247,9 +250,9 @@ impl AgentConnection {
         };
         let bytes = work.len();
         let work = agent_message::decode::<AgentWork>(&work);
-        // Note who sent a write, before `with_caller_and_origin` erases the difference. A forwarded
-        // write must not be forwarded again, and an older server cannot decode the refusal
-        // `NotOwner`.
+        // A write that another datacenter has forwarded must not be forwarded again. Only its
+        // variant shows that, so note the sender before `with_caller_and_origin` merges the
+        // variants.
         let sender = work.as_ref().map_or(WriteSender::Client, write_sender);
 
         let work = match work {
@@ -297,8 +300,10 @@ impl AgentConnection {
     }
 }
 
-/// Tells from the variant of a write who sent it: a client agent, or a server in a secondary
-/// datacenter of this or an earlier version.
+/// Tells from the variant in which a write has arrived who sent it.
+///
+/// A server in a secondary datacenter forwards writes as `WriteIfOwner`, or as `WriteOf` if it runs
+/// an earlier version. A client agent sends `Write`.
 fn write_sender(work: &AgentWork) -> WriteSender {
     match work {
         AgentWork::WriteOf(..) => WriteSender::EarlierSecondary,
@@ -370,9 +375,11 @@ impl RequestHandler {
                     .await;
             }
             AgentWork::Read(read) => self.read(read, Source::Http, remaining, reservation).await,
+            // The agent makes this read for its own needs, so it is exempt from rate limits.
             AgentWork::OwnRead(read) => {
                 self.read(read, Source::Agent, remaining, reservation).await
             }
+            // All writes have this variant by now, and `sender` says who sent them.
             AgentWork::WriteOf(origin, command, mut write) => {
                 write.caller = write.caller.of_client_agent();
                 write.client = Some(self.agent.address);
@@ -404,7 +411,7 @@ impl RequestHandler {
 
     async fn read(
         &self,
-        read: AgentRead,
+        request: AgentRead,
         source: Source,
         remaining: Duration,
         reservation: RequestMemory,
@@ -414,14 +421,13 @@ impl RequestHandler {
             consistency,
             after,
             seen_at,
-        } = read;
+        } = request;
         let Ok((query, caller)) = decode_query(&query) else {
             return self.fail(ClusterError::UnknownRequest).await;
         };
         let after = Index(after);
         let caller = caller.of_client_agent();
-        // `after` is the index that the agent already has, or 0 for a read that does not block.
-        let is_blocking = after.0 > 0;
+        let is_blocking = after.0 != NO_WAIT;
         let wait = is_blocking.then_some(Wait {
             index: after,
             max: remaining,
@@ -452,11 +458,13 @@ impl RequestHandler {
         } else {
             remaining
         };
-        match timeout(time_max, self.ask(query, read, seen_at)).await {
+        let Ok(result) = timeout(time_max, self.ask(query, read, seen_at)).await else {
             // The agent has stopped waiting.
-            Err(_) => {}
-            Ok(Err(error)) => self.fail(error).await,
-            Ok(Ok(answer)) => {
+            return drop(reservation);
+        };
+        match result {
+            Err(error) => self.fail(error).await,
+            Ok(answer) => {
                 // If a blocking query has timed out without a change, reply `Unchanged` instead of
                 // sending the same rows again. This never happens for a non-blocking read, because
                 // `after` is then 0, and an answer's index is at least 1.
@@ -531,6 +539,8 @@ impl RequestHandler {
         let _permit = self.agent.long_answer.acquire().await;
         let answer_budget = self.agent.memory.answers.clone();
         let rows = spawn_blocking(move || answer.encoded_for_agents(Some(&answer_budget))).await;
+        // If the encoding task panics or is cancelled, report that like an answer that does not
+        // fit.
         self.send_encoded(rows.unwrap_or(Err(ClusterError::AnswerTooLong)))
             .await;
     }
@@ -563,6 +573,8 @@ impl RequestHandler {
                 // Closing the connection makes the agent send its requests to another server.
                 return self.agent.stopping.cancel();
             }
+            // The first three errors are replaced for all agents. A denial is replaced only for an
+            // agent that has not announced with `KnowsTokens` that it can decode one.
             let error = match error {
                 ClusterError::RateLimited => ClusterError::Overloaded,
                 ClusterError::Unsaved => ClusterError::LeadershipLost,
@@ -587,7 +599,9 @@ impl RequestHandler {
 
     async fn reply_status(&self) {
         let frame = self.status_frame();
-        if !self.agent.frames.send_now(&frame) {
+        // Write the frame straight to the socket if that is free, and otherwise queue it.
+        let is_written = self.agent.frames.send_now(&frame);
+        if !is_written {
             self.agent.frames.send(frame).await;
         }
     }

@@ -4,9 +4,8 @@
 //!
 //! It also lets a client wait for its response after a *half-close*, in which the client closes its
 //! sending side but may still read. hyper would drop the request, so the half-close is hidden:
-//! 1. When the half-close arrives, `link.has_ended` is set.
-//! 2. After a short silence of the instance, `link.has_half_closed` is set, which passes the
-//!    half-close on to the instance.
+//! 1. When the half-close arrives, `poll_half_close` records it and starts a timer.
+//! 2. After a short silence of the instance, the half-close is passed on to the instance.
 //! 3. After the rest of `half_close_timeout`, hyper sees the half-close and drops the request.
 
 use std::io::{self, IoSlice};
@@ -95,9 +94,29 @@ impl ClientIo {
         self.request_parser.is_inside()
     }
 
+    /// Returns true while response data waits for the client to read, either in hyper's buffer or,
+    /// during a shutdown, in the kernel's. The link then counts as busy.
+    fn is_write_blocked(&self) -> bool {
+        self.link.is_writing.load(Relaxed)
+    }
+
+    fn set_write_blocked(&self, is_blocked: bool) {
+        self.link.is_writing.store(is_blocked, Relaxed);
+    }
+
+    /// Lets the request tell the instance about the client's half-close. This is not undone, since
+    /// the client cannot reopen its sending side.
+    fn pass_half_close_on(&self) {
+        self.link.has_half_closed.store(true, Relaxed);
+    }
+
+    fn is_half_close_passed_on(&self) -> bool {
+        self.link.has_half_closed()
+    }
+
     /// Sends the queued interim responses, unless hyper is in the middle of writing a response.
     fn send_interim(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.link.is_writing.load(Relaxed) {
+        if self.is_write_blocked() {
             return Poll::Ready(Ok(()));
         }
         if self.unsent_interim.is_empty() {
@@ -115,7 +134,7 @@ impl ClientIo {
     /// Records whether the socket has accepted all of hyper's data, and restarts the timers.
     fn after_write(&mut self, written: &Poll<io::Result<usize>>, length: usize) {
         let has_written_all = matches!(written, Poll::Ready(Ok(count)) if *count == length);
-        self.link.is_writing.store(!has_written_all, Relaxed);
+        self.set_write_blocked(!has_written_all);
         self.answered_at = if self.is_mid_request() {
             Some(Instant::now())
         } else {
@@ -133,20 +152,21 @@ impl ClientIo {
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.link.has_ended.store(true, Relaxed);
         while self.should_hide_half_close() {
             let wait = self.half_close_wait();
             let timer = self
                 .half_close_timer
                 .get_or_insert_with(|| Box::pin(sleep(wait)));
             ready!(timer.as_mut().poll(context));
-            // The first expiry passes the half-close on to the instance, and the second ends the
-            // wait. An expiry during a blocked write does not count, because the client is then
-            // slow, and not the instance.
-            if !self.link.is_writing.load(Relaxed) {
-                let is_second_expiry = self.link.has_half_closed.swap(true, Relaxed);
-                if is_second_expiry {
+            // An expiry during a blocked write does not count, because the client is then slow,
+            // and not the instance.
+            if !self.is_write_blocked() {
+                if self.is_half_close_passed_on() {
+                    // The instance has been silent for both waits, so give up on its response.
                     break;
                 }
+                self.pass_half_close_on();
             }
             self.half_close_timer = None;
         }
@@ -164,7 +184,7 @@ impl ClientIo {
     /// before the half-close is passed on to the instance, and the rest afterwards.
     fn half_close_wait(&self) -> Duration {
         let first_wait = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
-        if self.link.has_half_closed() {
+        if self.is_half_close_passed_on() {
             self.half_close_timeout - first_wait
         } else {
             first_wait
@@ -183,7 +203,12 @@ impl ClientIo {
             }
         });
         let mut buffer = [0; 8 << 10];
-        while self.request_parser.is_inside() && silence.as_mut().poll(context).is_pending() {
+        while self.request_parser.is_inside() {
+            let has_timed_out = silence.as_mut().poll(context).is_ready();
+            if has_timed_out {
+                break;
+            }
+            // If this read is pending, either new data or the timer above wakes the task.
             let mut read = ReadBuf::new(&mut buffer);
             match ready!(Pin::new(&mut self.stream).poll_read(context, &mut read)) {
                 Ok(()) if !read.filled().is_empty() => {
@@ -204,6 +229,8 @@ impl ClientIo {
 
 impl Drop for ClientIo {
     fn drop(&mut self) {
+        // `Http1Link::reset_unless_complete` asks for this reset, for a response whose truncation
+        // the client could not otherwise notice. `poll_shutdown` cancels it if all was sent.
         if self.link.needs_reset.load(Relaxed) {
             socket_of(&self.stream).reset_on_close();
         }
@@ -222,7 +249,6 @@ impl AsyncRead for ClientIo {
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
             let (_, new_bytes) = buffer.filled().split_at(filled_before);
             if new_bytes.is_empty() {
-                this.link.has_ended.store(true, Relaxed);
                 return this.poll_half_close(context).map(Ok);
             }
             let Some(encoded) = this.request_parser.encode(new_bytes) else {
@@ -286,15 +312,15 @@ impl AsyncWrite for ClientIo {
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if !this.has_shut_down {
-            // The shutdown does not finish until the kernel has sent all data to the client. Set
-            // `is_writing` until then, so that the proxy does not take the connection for idle.
-            this.link.is_writing.store(true, Relaxed);
+            // The shutdown does not finish until the kernel has sent all data to the client. Count
+            // that as a blocked write, so that the proxy does not take the connection for idle.
+            this.set_write_blocked(true);
             this.has_shut_down = Pin::new(&mut this.stream)
                 .poll_shutdown(context)?
                 .is_ready();
         }
         if this.has_shut_down {
-            this.link.is_writing.store(false, Relaxed);
+            this.set_write_blocked(false);
             // A TCP reset tells the client that its response is truncated. If no response is in
             // progress any more, the client has got all of it and needs no reset.
             if !this.link.is_busy() {

@@ -1,9 +1,11 @@
 //! Tries one instance after another, until there is a response for the client.
 //!
-//! There are two kinds of retry, which are counted separately. A *safe* retry cannot do harm, since
-//! the instance has not processed the request or its method is idempotent. Any other retry happens
-//! only if the route's retry policy (`Route::retries`) asks for it. `LoadBalancer::retries` is the
-//! number of safe retries, and `Service::retries` is a budget that all requests draw on.
+//! A *safe* retry cannot do harm, since the instance has not processed the request or its method is
+//! idempotent. Any other retry happens only if the route's retry *policy* asks for it. The two
+//! kinds are counted separately, and both draw on the service's retry *budget*.
+//!
+//! A retry takes two decisions. `claim_retry` allows it and pays for it. Then `select` must find an
+//! instance, or else the client gets the result of the previous attempt.
 //!
 //! Invariant: a retry goes to an instance that has not been tried yet, as long as there is one.
 
@@ -11,7 +13,7 @@ use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hyper::{Request, Response, Version};
+use hyper::{HeaderMap, Request, Response, Version};
 use tokio::time::sleep;
 
 use super::attempt::{Attempt, AttemptError, Cause};
@@ -106,17 +108,13 @@ impl Delivery<'_> {
                 // Release the previous attempt's response before the next attempt starts.
                 drop(last_result.take());
                 request.body_mut().restart();
+                // Without a policy, an instance is tried again only after it has turned an HTTP/2
+                // stream away, and that retry is not delayed.
                 if policy.is_some() && attempts.tried.contains(&target.instance.id) {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
                 }
             }
-            // Parsing an HTTP/1 response empties the request's header map, to reuse its memory. A
-            // retry policy may resend the request after a response, so save the headers first.
-            let saved_headers = if is_http1 && policy.is_some() {
-                Some(Box::new(request.headers().clone()))
-            } else {
-                None
-            };
+            let saved_headers = self.save_headers(request, is_http1);
             let result = self.attempt(request, target, login_connection).await;
             let will_retry = self.claim_retry(&result, request, &mut attempts);
             if !will_retry {
@@ -129,11 +127,24 @@ impl Delivery<'_> {
             last_result = Some(Box::new(result));
         };
         request.body().stop_buffering();
-        result.map_err(|error| self.refusal(error))
+        result.map_err(|error| self.error_for_client(error))
+    }
+
+    /// Copies the request's headers if a retry could otherwise find them gone.
+    ///
+    /// Parsing an HTTP/1 response empties the request's header map, to reuse its memory. Only a
+    /// retry policy resends a request after a response.
+    fn save_headers(
+        &self,
+        request: &Request<RequestBody>,
+        is_http1: bool,
+    ) -> Option<Box<HeaderMap>> {
+        let needs_copy = is_http1 && self.route.retries.is_some();
+        needs_copy.then(|| Box::new(request.headers().clone()))
     }
 
     /// Converts the error of the last attempt to the error that the client gets.
-    fn refusal(&self, error: AttemptError) -> Refusal {
+    fn error_for_client(&self, error: AttemptError) -> Refusal {
         let AttemptError { cause, reason, .. } = error;
         let status = cause.status(self.route.is_mesh);
         let text = format!("an instance of {}: {reason}", self.route.service.name);
@@ -175,7 +186,7 @@ impl Delivery<'_> {
         // policy. That is also allowed if the last instance turned the HTTP/2 stream away, because
         // it has then not processed the request.
         let last = last?;
-        if self.route.retries.is_none() && !is_stream_refused(last) {
+        if self.route.retries.is_none() && !is_stream_turned_away(last) {
             return None;
         }
         selection.select(&selection::Request {
@@ -258,9 +269,8 @@ impl Delivery<'_> {
         }
         // NTLM and Negotiate credentials authenticate the whole connection to the instance. The
         // streams of an HTTP/2 client may belong to different users, so none of them may reuse that
-        // connection.
-        let http1_client_connection = self.interim.link();
-        let is_http2_client = http1_client_connection.is_none();
+        // connection. Only an HTTP/1 client has a `link`.
+        let is_http2_client = self.interim.link().is_none();
         if is_http2_client {
             Owner::Nobody
         } else {
@@ -278,11 +288,11 @@ impl Delivery<'_> {
     ) -> bool {
         let policy = self.route.retries.as_deref();
         let policy_retries_max = policy.map_or(0, |policy| policy.count);
+        let safe_retries_max = policy_retries_max.max(self.settings.retries);
         let (count, count_max) = match result {
-            Err(failed) if failed.cause.is_safe_to_repeat(request) => (
-                &mut attempts.safe_retries,
-                policy_retries_max.max(self.settings.retries),
-            ),
+            Err(failed) if failed.cause.is_safe_to_repeat(request) => {
+                (&mut attempts.safe_retries, safe_retries_max)
+            }
             _ if policy.is_some_and(|policy| asks_for_retry(policy, result)) => {
                 (&mut attempts.retries_by_policy, policy_retries_max)
             }
@@ -292,14 +302,15 @@ impl Delivery<'_> {
         if *count > count_max || !request.body().can_restart() {
             return false;
         }
-        // The retry budget protects instances from extra load. If the instance refused the HTTP/2
-        // stream, it did no work, so this retry does not count against the budget.
-        is_stream_refused(result) || self.route.service.retries.spend()
+        // The retry budget protects instances from extra load. If the instance turned the HTTP/2
+        // stream away, it did no work, so this retry does not count against the budget.
+        let budget = &self.route.service.retries;
+        is_stream_turned_away(result) || budget.spend()
     }
 }
 
 /// Returns true if the instance has turned the HTTP/2 stream away without processing it.
-fn is_stream_refused(result: &AttemptResult) -> bool {
+fn is_stream_turned_away(result: &AttemptResult) -> bool {
     result
         .as_ref()
         .is_err_and(|error| error.cause == Cause::Refused)
@@ -359,7 +370,7 @@ fn record_outcome(
     sent: &Result<Response<InstanceBody>, AttemptError>,
 ) {
     let status;
-    let (result, reason) = match sent {
+    let (verdict, reason) = match sent {
         Ok(response) => {
             status = response.status();
             if (502..=504).contains(&status.as_u16()) {
@@ -371,15 +382,17 @@ fn record_outcome(
             }
         }
         Err(AttemptError {
-            result: Some(result),
+            result: Some(verdict),
             reason,
             ..
-        }) => (*result, &**reason),
+        }) => (*verdict, &**reason),
         // The instance is not to blame for this error, so its statistics stay as they are.
         Err(_) => return,
     };
-    match result {
-        RequestResult::Good if sent.as_ref().is_ok_and(is_success) => target.add_protocol(is_http2),
+    match verdict {
+        RequestResult::Good if sent.as_ref().is_ok_and(proves_protocol) => {
+            target.add_protocol(is_http2)
+        }
         // A failure over an HTTP version that the instance does not support is not counted.
         // Otherwise, one client could eject it for everyone by asking for gRPC or for an upgrade.
         RequestResult::Failed if target.lacks_protocol(is_http2) => return,
@@ -387,7 +400,7 @@ fn record_outcome(
     }
     let now = services::now();
     target.add_latency(now.saturating_sub(sent_at), now);
-    if let Some(ejection_time) = target.learn(result, now) {
+    if let Some(ejection_time) = target.learn(verdict, now) {
         target.set_reason(reason);
         let instance = &*target.instance.id;
         let address = &*target.instance.address;
@@ -413,7 +426,7 @@ fn is_grpc_unavailable(response: &Response<InstanceBody>) -> bool {
 ///
 /// Only such a response proves that an instance supports an HTTP version. An error response may
 /// come from a sidecar proxy that did not reach the instance.
-fn is_success(response: &Response<InstanceBody>) -> bool {
+fn proves_protocol(response: &Response<InstanceBody>) -> bool {
     response.status().as_u16() < 400
         && response
             .headers()

@@ -1,8 +1,9 @@
 //! The sets of instances to which a handler sends requests and connections.
 //!
-//! A `Backend` is one such set. A `Family` is a group of backends that share their settings and
-//! their pool of connections. A backend has a `Service`, which publishes its current `Selection`:
-//! the list of each `Instance` with its statistics. `Instances` is a handle for updating that list.
+//! A `Backend` is one such set, and its `Service` holds the current list, a `Selection`. A `Family`
+//! is a group of backends that share their settings (`Rules`) and their pool of connections.
+//! - A backend from `Backend::new` is alone in its family, and is updated through `instances`.
+//! - A backend from `Backend::member` joins a family, and is updated with `Backend::replace`.
 //!
 //! Invariant: a connection to an instance is only shared within one `Family` of backends, so its
 //! certificates are the ones that all of its requests expect.
@@ -37,7 +38,7 @@ pub struct Backend {
     pub is_http2: bool,
     /// True to send the instance's own host name as `Host`, if it has one.
     pub rewrites_host: bool,
-    /// True to send the instance's address and port as `Host`.
+    /// True to send the instance's address and port as `Host`. This overrides `rewrites_host`.
     pub sends_address_as_host: bool,
     /// Produces the bytes that start each connection to an instance, such as a PROXY protocol
     /// header. These bytes tell the instance who the client is. So if this is set, a connection to
@@ -56,8 +57,11 @@ pub struct Backend {
 /// `server_name` and `lifetimes`.
 pub struct Family {
     rules: Arc<Rules>,
-    /// Counts how many of the family's instances have each address. Idle connections to an address
-    /// are kept only while some instance has that address.
+    /// Counts how many of the instances from `Backend::replace` have each address, so that idle
+    /// connections to those addresses are kept.
+    ///
+    /// A backend from `Backend::new` needs no count, because the pool finds its addresses through
+    /// the services that are registered in `rules`.
     addresses: Mutex<HashMap<String, u32>>,
 }
 
@@ -80,20 +84,23 @@ impl Backend {
         let Rules {
             services, settings, ..
         } = &*family.rules;
-        // If the settings name a service, `Family::new` has already sent the handle for its
-        // instances, so there is no need to wait.
+        // `Family::new` registers the service that the settings name, and queues its handle before
+        // it returns. It queues none for an empty name or `*`. A backend has only this one service,
+        // so the channel is not needed afterwards.
         let instances = needed_services.try_recv().ok();
-        let service = services.get(&settings.service);
-        let (Some(instances), Some(service)) = (instances, service) else {
+        let registered_service = services.get(&settings.service);
+        let (Some(instances), Some(service)) = (instances, registered_service) else {
             return Err(io::Error::other("this is not the name of a service"));
         };
         Ok(Backend::of(family, service, instances))
     }
 
-    /// Creates a backend that shares its settings and connections with the other backends in
-    /// `family`. Supply its instances with [`Backend::replace`].
-    pub fn member(family: &Arc<Family>, service: &str) -> Backend {
-        let service = family.rules.services.create(service);
+    /// Creates a backend for the service `name` that shares its settings and connections with the
+    /// other backends in `family`. Supply its instances with [`Backend::replace`].
+    pub fn member(family: &Arc<Family>, name: &str) -> Backend {
+        // `create` does not register the service in the family's rules, so nobody is asked to look
+        // it up in the catalog.
+        let service = family.rules.services.create(name);
         let is_chosen_by_host = false;
         let instances = Instances::of(&service, is_chosen_by_host);
         Backend::of(family.clone(), service, instances)
@@ -172,8 +179,8 @@ impl Backend {
 }
 
 impl Family {
-    /// Creates an empty family, to which `Backend::member` adds backends. `own_place` gives the
-    /// node, the zone and the region of this machine.
+    /// Creates an empty family, to which `Backend::member` adds backends. `own_place` is not a real
+    /// instance, and only gives the node, the zone and the region of this machine.
     ///
     /// If `settings.service` is `*`, a request outside the service mesh ignores its backend's
     /// instances, and goes to the service that its host name selects. The returned channel yields
@@ -238,6 +245,7 @@ impl Family {
         }
     }
 
+    /// Undoes `add_addresses`. An address that has no count is skipped.
     fn remove_addresses(&self, selection: &Selection) {
         let mut addresses = self.addresses();
         for address in selection.targets().map(|target| &target.instance.address) {
