@@ -3,6 +3,10 @@
 //! index is found without computing the answer, because blocking queries and the cache often need
 //! only the index.
 //!
+//! `body` computes the rows, through a `Reader`. The client sees the index from `answer_index`,
+//! except where `index_without_wait` replaces it for a query that does not block. `indexes` adds a
+//! second index, which only decides when a blocking query wakes.
+//!
 //! Source: Consul 2.1 documentation, "Blocking queries"; transcripts.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +38,9 @@ use crate::table::section;
 /// The limit is needed because every instance repeats the checks of its node, so an answer can be
 /// much larger than the catalog itself.
 pub(crate) const CHECK_STEPS: u64 = 8;
+
+/// The lowest index that is reported for a table, even if the table has not been written yet.
+const REPORTED_INDEX_MIN: Index = Index(1);
 
 /// Computes the rows that answer a catalog query. The answer's blocking-query index is computed
 /// separately, by `indexes`.
@@ -102,8 +109,9 @@ pub(crate) fn body_of_rows<'a>(
 pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndexes {
     let answer = answer_index(tables, query);
     let change = match &query.what {
-        // As in Consul, the reported index normally rises when any check in the catalog changes. A
-        // blocking query should still wake only for changes to this service.
+        // As in Consul, the index reported for a service's checks normally rises when any check in
+        // the catalog changes. A blocking query should wake only once the service's own index has
+        // risen too, so take the lower of the two.
         //
         // Source: Consul's behaviour, as recorded in transcripts/agent/alias, random/catalog1.
         Catalog::ServiceChecks(service) => answer.min(tables.indexes.of_service(service)),
@@ -125,9 +133,9 @@ pub(crate) fn index_without_wait(
 ) -> Index {
     match &query.what {
         Catalog::Services if query.node_meta.is_empty() => {
-            tables.indexes.all.services.max(Index(1))
+            tables.indexes.all.services.max(REPORTED_INDEX_MIN)
         }
-        Catalog::State(_) => tables.indexes.all.checks.max(Index(1)),
+        Catalog::State(_) => tables.indexes.all.checks.max(REPORTED_INDEX_MIN),
         _ => index,
     }
 }
@@ -177,20 +185,19 @@ fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
 /// The context of one catalog read: the tables, the caller's permissions, and how much more work
 /// the read may do.
 ///
-/// A read of service instances with their checks filters them in three methods:
+/// Instances are filtered on one of two paths, which test the same conditions:
 ///
-/// 1. `instances` drops those that the caller may not read.
-/// 2. `keep_meta_and_filter` subtracts the cost of each instance's checks from `budget`, and
-///    applies the query's node metadata and filter expression.
-/// 3. `keep_tags_and_health` applies the requested tags and health.
-///
-/// A read that returns only each instance's overall status uses two other methods. `statuses`
-/// applies the permissions and tags. `keep_matching_statuses` applies the health, node metadata and
-/// filter expression.
+/// | Condition | Instances with checks | Instances with one status |
+/// |---|---|---|
+/// | ACL permissions | `readable_instances` | `readable_statuses` |
+/// | Tags | `keep_tags_and_health` | `readable_statuses` |
+/// | Health | `keep_tags_and_health` | `keep_matching_statuses` |
+/// | Node metadata, filter | `keep_meta_and_filter` | `keep_matching_statuses` |
 struct Reader<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
-    /// The kind and service name of each gateway that serves the queried service.
+    /// The kind and service name of each gateway that serves the queried service. These are ingress
+    /// gateways for an ingress query, and terminating gateways for a query for mesh endpoints.
     gateways: Vec<(&'static str, ServiceName)>,
     query: &'a CatalogQuery,
     permissions: &'a RowFilter<'a>,
@@ -222,12 +229,16 @@ impl Reader<'_> {
             Catalog::NodeInfo(name) => {
                 CatalogBody::NodeInfos(self.node_infos(self.tables.node(name).into_iter()))
             }
-            Catalog::Dump => CatalogBody::Instances(self.instances(self.tables.all_instances())),
+            Catalog::Dump => {
+                CatalogBody::Instances(self.readable_instances(self.tables.all_instances()))
+            }
+            // A neighbourhood is a selection of services, with their sidecar proxies.
             Catalog::Neighbourhood(wanted) => {
                 let rows = self.tables.neighbourhood(wanted);
-                CatalogBody::Instances(self.instances(rows.into_iter()))
+                CatalogBody::Instances(self.readable_instances(rows.into_iter()))
             }
             Catalog::Ingress(read) => CatalogBody::Instances(self.ingress_gateways(read)),
+            // The query is for data that does not exist here, such as another cluster's services.
             Catalog::Nothing => CatalogBody::Instances(Vec::new()),
             Catalog::Address(address) => CatalogBody::Node(self.at_address(*address)),
             Catalog::VirtualAddress(service) => CatalogBody::Address(self.virtual_address(service)),
@@ -239,7 +250,8 @@ impl Reader<'_> {
         if !self.permissions.shows(Resource::Service, &read.service) {
             return Vec::new();
         }
-        let gateways = self.instances(self.with_gateways(Vec::new()));
+        let no_other_rows = Vec::new();
+        let gateways = self.readable_instances(self.with_gateways(no_other_rows));
         self.keep_tags_and_health(read, gateways)
     }
 
@@ -355,9 +367,9 @@ impl Reader<'_> {
             return Vec::new();
         }
         let found = if read.connect {
-            self.instances(self.endpoints(read))
+            self.readable_instances(self.endpoints(read))
         } else {
-            self.instances(self.tables.instances(&read.service))
+            self.readable_instances(self.tables.instances(&read.service))
         };
         self.keep_tags_and_health(read, found)
     }
@@ -368,19 +380,18 @@ impl Reader<'_> {
             return Vec::new();
         }
         if read.connect {
-            self.statuses(read, self.endpoints(read))
+            self.readable_statuses(read, self.endpoints(read))
         } else {
-            self.statuses(read, self.tables.instances(&read.service))
+            self.readable_statuses(read, self.tables.instances(&read.service))
         }
     }
 
-    /// Keeps the instances that have the requested tags and health, and sorts them.
+    /// Keeps the instances that have the requested tags and health, and sorts them. An instance is
+    /// failing if one of its checks is not passing, so a warning counts too.
     fn keep_tags_and_health(&self, read: &ServiceRead, mut found: Vec<Instance>) -> Vec<Instance> {
         found.retain(|instance| {
-            if !self.has_tags(&instance.service, &read.tags) {
-                return false;
-            }
-            !read.passing || !instance.is_failing()
+            self.has_tags(&instance.service, &read.tags)
+                && (!read.passing || !instance.is_failing())
         });
         self.sort_by_distance(&mut found, |instance| &instance.node.node);
         found
@@ -388,7 +399,10 @@ impl Reader<'_> {
 
     /// Joins service rows with their nodes and checks. Keeps those that the caller may read and
     /// that match the query.
-    fn instances<'a>(&'a self, rows: impl Iterator<Item = &'a Arc<ServiceRow>>) -> Vec<Instance> {
+    fn readable_instances<'a>(
+        &'a self,
+        rows: impl Iterator<Item = &'a Arc<ServiceRow>>,
+    ) -> Vec<Instance> {
         let rows = rows.filter(|row| self.permissions.shows_instance(row));
         self.keep_meta_and_filter(self.tables.with_checks(rows))
     }
@@ -408,7 +422,7 @@ impl Reader<'_> {
 
     /// Joins service rows with their nodes and overall statuses. Keeps those that the caller may
     /// read and that match the query.
-    fn statuses<'a>(
+    fn readable_statuses<'a>(
         &'a self,
         read: &ServiceRead,
         rows: impl Iterator<Item = &'a Arc<ServiceRow>>,

@@ -1,5 +1,5 @@
-//! The feed sends a subscriber (also called a reader) all rows of a *topic* once, and then only the
-//! rows that change, in order. A blocking query, in contrast, sends everything again each time.
+//! The feed sends a subscriber all rows of a *topic* once, and then only the rows that change, in
+//! order. A blocking query, in contrast, sends everything again each time.
 //!
 //! A subscriber sends a `FeedQuery` with the [`Position`] that it has reached, and the query blocks
 //! until there is a `Batch` of changes. Applying the batches to [`TopicRows`] reproduces the rows
@@ -43,9 +43,9 @@ pub struct FeedQuery {
     pub topics: Vec<FeedTopic>,
     /// How far the subscriber has already received changes, or `None` to ask for all current rows.
     pub after: Option<Position>,
-    /// True if the subscriber is a client agent's cache (a view), which follows a single topic. Its
-    /// batches include the index to report to blocking queries ([`TopicIndex`]), and omit the
-    /// previous contents of an updated row.
+    /// True if the subscriber is a client agent's cache, which follows a single topic. Its batches
+    /// include the index to report to blocking queries ([`TopicIndex`]), and omit the previous
+    /// contents of an updated row.
     pub is_for_view: bool,
 }
 
@@ -92,7 +92,9 @@ impl FeedTopic {
         }
     }
 
-    /// Returns a query whose result contains all rows that `self` subscribes to.
+    /// Returns a query whose result contains all rows that `self` subscribes to. The result can
+    /// contain other rows too, which `has` sorts out: the checks of one service are picked from all
+    /// checks.
     pub fn query(&self) -> Query {
         match self {
             FeedTopic::Service(name) => Query::Catalog(CatalogQuery::service(name.clone())),
@@ -113,6 +115,7 @@ impl FeedTopic {
         matches!(self, FeedTopic::Key(_) | FeedTopic::Prefix(_))
     }
 
+    /// True if `row` belongs to this topic.
     fn has(&self, row: &Row) -> bool {
         match (self, row) {
             (FeedTopic::Service(name), Row::Instance(row)) => row.service.service.folded() == *name,
@@ -214,15 +217,15 @@ impl Batch {
             .chain(changed.flatten())
     }
 
-    /// True if this batch holds a snapshot that must replace the rows of the subscriber at
-    /// `reader`, even if the snapshot has a lower index. A subscriber normally ignores such a
+    /// True if this batch holds a snapshot that must replace the rows of a subscriber at
+    /// `position`, even if the snapshot has a lower index. A subscriber normally ignores such a
     /// snapshot.
-    pub fn rewinds(&self, reader: Position) -> bool {
+    pub fn rewinds(&self, position: Position) -> bool {
         match self.snapshot {
             // The subscriber's rows may be from another cluster, whose indexes are unrelated.
             Some((ResetCause::UnknownPosition, _)) => true,
             // An election, restore or recovery may have lost writes that the subscriber has seen.
-            Some(_) => self.end.epoch != reader.epoch,
+            Some(_) => self.end.epoch != position.epoch,
             None => false,
         }
     }
@@ -230,42 +233,55 @@ impl Batch {
     /// True if the subscriber has asked for changes after an index that the server has not reached.
     /// Either the server lags or the cluster has lost writes, and only the leader can tell which.
     ///
-    /// The server signals this with an `answer_index`, the blocking-query index that came with the
-    /// batch, above the batch's end.
+    /// `answer_index` is the blocking-query index that came with the batch. A server answers such a
+    /// subscriber at once, with an empty batch that ends at the subscriber's own position, and with
+    /// an `answer_index` just above that position.
     pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
         self.snapshot.is_none() && answer_index > self.end.index
     }
 
-    /// Decides whether this batch, which was fetched for a subscriber at the position `from`, can
-    /// also be sent to a second subscriber at `reader` without skipping or repeating a change.
-    pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
+    /// Decides whether this batch, which was fetched for a subscriber at the position `start`, can
+    /// also be sent to a second subscriber at `position` without skipping or repeating a change.
+    pub fn fit(&self, start: Position, position: Position) -> BatchReuse {
         // A subscriber at the same position can use the batch, but only if the batch moves it
         // forward. Otherwise it would be sent the same batch over and over.
-        if from == reader && from != self.end {
-            return BatchReuse::Next;
+        if start == position && start != self.end {
+            BatchReuse::Next
+        } else if self.is_behind(position) {
+            BatchReuse::Known
+        } else if self.is_compatible_with(position) && self.follows_directly(start, position) {
+            BatchReuse::Next
+        } else {
+            BatchReuse::Gap
         }
+    }
 
-        let received_through = reader.whole_index();
+    /// True if a subscriber at `position` has already got as far as the end of this batch. Indexes
+    /// of different clusters are unrelated, so both must be from the same cluster.
+    fn is_behind(&self, position: Position) -> bool {
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
-        // A batch that ends at an index which the subscriber has reached holds nothing new, unless
-        // it comes from another cluster, whose indexes are unrelated.
-        if self.end.index <= received_through && cluster(self.end) == cluster(reader) {
-            return BatchReuse::Known;
-        }
+        // One write can change many rows at the same index. `whole_index` is the last index of
+        // which the subscriber has received all changes.
+        self.end.index <= position.whole_index() && cluster(self.end) == cluster(position)
+    }
 
-        let is_incompatible = self.end.scope != reader.scope
-            || self.end.epoch != reader.epoch
-            || self.snapshot.is_some();
-        let skips_changes = from.index > received_through;
+    /// True if this batch is not a snapshot, and was read in the same cluster and epoch, and with
+    /// the same ACL permissions, as the rows of a subscriber at `position`.
+    fn is_compatible_with(&self, position: Position) -> bool {
+        self.end.scope == position.scope
+            && self.end.epoch == position.epoch
+            && self.snapshot.is_none()
+    }
+
+    /// True if this batch, which holds the changes after `start`, neither skips nor repeats a
+    /// change for a subscriber at `position`.
+    fn follows_directly(&self, start: Position, position: Position) -> bool {
+        let skips_changes = start.index > position.whole_index();
         let repeats_changes = self
             .changes
             .first()
-            .is_some_and(|first| reader.includes(first));
-        if is_incompatible || skips_changes || repeats_changes {
-            BatchReuse::Gap
-        } else {
-            BatchReuse::Next
-        }
+            .is_some_and(|first| position.includes(first));
+        !skips_changes && !repeats_changes
     }
 }
 

@@ -2,9 +2,8 @@
 //! and its position. It gets the later changes from the journal, which stores the recent ones, or
 //! else is reset with a snapshot of all its rows.
 //!
-//! An answer has two indexes. `Batch::end` says where the subscriber continues. The index beside
-//! the batch only controls blocking: it is above the subscriber's only if the subscriber should
-//! wake. Without changes it is `journal.turned`, at which all idle subscribers were last woken.
+//! An answer has two indexes. `Batch::end` says where the subscriber continues. The *blocking
+//! index* beside the batch wakes the subscriber if it is above the subscriber's own index.
 //!
 //! An *epoch* is the part of the log between two elections, restores or recoveries. A position
 //! names its epoch, so that a server can tell whether the subscriber has seen lost writes.
@@ -32,15 +31,8 @@ pub(crate) fn answer(
     query: &FeedQuery,
     permissions: &Permissions,
 ) -> Option<(Index, Batch)> {
-    let cluster_id = view.system().cluster_id;
     let scope = current_scope(view, permissions);
-    let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
-    let end = Position {
-        index: settled_index(view),
-        place: None,
-        scope: Some(scope),
-        epoch,
-    };
+    let end = current_position(view, scope);
     let read = FeedRead {
         view,
         query,
@@ -61,10 +53,7 @@ pub(crate) fn answer(
     // If the subscriber is ahead, this server may simply be lagging, so the subscriber keeps its
     // rows and position. An index beyond the end of the batch tells it (`Batch::is_reader_ahead`)
     // to ask the leader whether the cluster has lost writes.
-    let may_be_same_cluster = position
-        .scope
-        .is_some_and(|old_scope| old_scope.cluster == scope.cluster || cluster_id.is_nil());
-    if position.index > end.index && may_be_same_cluster {
+    if position.index > end.index && may_be_from_this_cluster(view, position, scope) {
         let unchanged = Batch {
             end: position,
             ..batch
@@ -85,7 +74,7 @@ pub(crate) fn answer(
                 topic_index,
                 ..batch
             };
-            return Some((view.journal().turned, unchanged));
+            return Some((read.idle_index(), unchanged));
         }
         None => ResetCause::TooOld,
     };
@@ -93,6 +82,27 @@ pub(crate) fn answer(
     // The snapshot must wake the subscriber at once, even if the current index is below the
     // subscriber's, for example because the cluster has lost writes.
     Some((index.max(waking_index), batch))
+}
+
+/// Returns the position of a subscriber that has received every change that this server has.
+fn current_position(view: &View, scope: Scope) -> Position {
+    let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
+    Position {
+        index: settled_index(view),
+        // `place` is set only if some of the changes at `index` are still missing.
+        place: None,
+        scope: Some(scope),
+        epoch,
+    }
+}
+
+/// True if a subscriber's `position` may come from this cluster, which `scope` identifies. A server
+/// that has no cluster id yet cannot rule that out.
+fn may_be_from_this_cluster(view: &View, position: Position, scope: Scope) -> bool {
+    let is_cluster_unknown = view.system().cluster_id.is_nil();
+    position
+        .scope
+        .is_some_and(|old_scope| old_scope.cluster == scope.cluster || is_cluster_unknown)
 }
 
 /// Identifies this cluster, by the first 16 bits of its id, and the subscriber's ACL permissions.
@@ -154,23 +164,32 @@ fn has_all_writes_up_to(view: &View, position: Position) -> bool {
 /// on, newest first.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
-    let (first_id_bits, ..) = cluster_id.as_fields();
-    let [_, first_hash] = halves(first_id_bits);
     let (_, first_epoch) = cluster_id.as_u64_pair();
-    // Epochs are recorded only once all servers support that. Until then, the whole log counts as
-    // one epoch, whose id is taken from the cluster id.
-    let implied_epoch = if view.copies().has_begun() {
+    // The tables for replication between datacenters record the epochs, but only once all servers
+    // support that. Until then, the whole log is one epoch, whose id is taken from the cluster id.
+    let replication = view.copies();
+    let implied_epoch = if replication.has_begun() {
         None
     } else {
         Some(first_epoch)
     };
-    view.copies()
+    replication
         .epochs_since(since)
         .chain(implied_epoch)
-        // Older versions of Tribune know no epochs, and put a part of the cluster id (`first_hash`)
-        // in these bits. Map the first epoch, which they wrote, to that value, so that their
-        // subscribers can continue after an upgrade without fetching all rows again.
-        .map(move |epoch| first_hash ^ xor_of_words(epoch ^ first_epoch))
+        .map(move |epoch| hash_epoch(epoch, cluster_id))
+}
+
+/// Reduces the id of an epoch to the 16 bits that a subscriber's position stores.
+///
+/// Older versions of Tribune know no epochs, and put a part of the cluster id in these bits. The
+/// first epoch hashes to that value, so that their subscribers can continue after an upgrade
+/// without fetching all rows again.
+fn hash_epoch(epoch: u64, cluster_id: uuid::Uuid) -> u16 {
+    let (first_id_bits, ..) = cluster_id.as_fields();
+    let [_, hash_of_first_epoch] = halves(first_id_bits);
+    let (_, first_epoch) = cluster_id.as_u64_pair();
+    let difference = xor_of_words(epoch ^ first_epoch);
+    hash_of_first_epoch ^ difference
 }
 
 /// Reduces a number to 16 bits by combining its four 16-bit words. Zero stays zero.
@@ -199,7 +218,6 @@ pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
 }
 
 /// One subscriber's request, with the server's state (`view`) and the subscriber's ACL permissions.
-/// The query's flag `is_for_view` is unrelated to `view`: it marks a client agent's cache.
 struct FeedRead<'a> {
     view: &'a View,
     query: &'a FeedQuery,
@@ -207,10 +225,22 @@ struct FeedRead<'a> {
 }
 
 impl FeedRead<'_> {
+    /// True if the subscriber is a client agent's cache, which follows a single topic.
+    fn is_for_cache(&self) -> bool {
+        self.query.is_for_view
+    }
+
+    /// Returns the blocking index of an answer without news: the index at which the journal last
+    /// *turned*, which it does each time half of it has been refilled. That wakes only subscribers
+    /// from before the turn, which need a newer position before theirs drops out of the journal.
+    fn idle_index(&self) -> Index {
+        self.view.journal().turned
+    }
+
     /// If the subscriber is a client agent's cache, returns the data that it caches, such as one
     /// service or key prefix. Returns `None` for all other subscribers.
     fn cached_topic(&self) -> Option<&FeedTopic> {
-        if self.query.is_for_view {
+        if self.is_for_cache() {
             self.query.topics.first()
         } else {
             None
@@ -240,7 +270,7 @@ impl FeedRead<'_> {
                     .into_iter()
                     .filter(|row| topic.has(row) && is_new(row)),
             );
-            if self.query.is_for_view {
+            if self.is_for_cache() {
                 topic_index = Some(TopicIndex {
                     index: answer.index,
                     is_filtered: answer.is_filtered,
@@ -265,10 +295,10 @@ impl FeedRead<'_> {
 
         // Removing tombstones can raise the index of a KV prefix query without changing any row. A
         // client agent's cache answers such queries itself, so it must be told the new index.
-        let cache_missed_reaping = self.query.is_for_view && journal.reaped > since;
+        let cache_missed_reaping = self.is_for_cache() && journal.reaped > since;
         let is_unchanged = |topic: &FeedTopic| self.is_known_unchanged(topic, since);
         if !cache_missed_reaping && topics.iter().all(is_unchanged) {
-            return (journal.turned, batch);
+            return (self.idle_index(), batch);
         }
 
         let filter = RowFilter::new(self.permissions);
@@ -295,7 +325,7 @@ impl FeedRead<'_> {
             }
             _ => None,
         };
-        let mut index = journal.turned;
+        let mut index = self.idle_index();
         if let Some(last) = changes.last() {
             index = index.max(last.index);
         }
@@ -323,7 +353,7 @@ impl FeedRead<'_> {
         }
         // A client agent's cache simply overwrites an updated row. It needs the old row only for a
         // deletion, to know what to remove.
-        let is_cache_update = self.query.is_for_view && new_row.is_some();
+        let is_cache_update = self.is_for_cache() && new_row.is_some();
         let old_row = if is_cache_update { None } else { old_row };
         self.without_old_value(Change {
             before: old_row.cloned(),
@@ -384,6 +414,7 @@ impl FeedRead<'_> {
                 let has_table_moved = may_have_table_index && kv.index > since;
                 self.view.journal().reaped > since || has_table_moved
             }
+            // For the other topics a rise is not ruled out, so the cache is sent the index.
             _ => true,
         }
     }
@@ -394,7 +425,7 @@ impl FeedRead<'_> {
         // `View::indexes` finds the index of a catalog query without running it. But an agent's
         // cache must also report whether ACLs have hidden any rows, which only running the query
         // reveals.
-        let must_run_query = self.query.is_for_view && *self.permissions != Permissions::All;
+        let must_run_query = self.is_for_cache() && *self.permissions != Permissions::All;
         match self.view.indexes(&query) {
             Some(indexes) if !must_run_query => TopicIndex {
                 index: indexes.answer,

@@ -4,9 +4,9 @@
 //! (a path such as `Meta.env`) and tests the value at their end. As soon as the result is known, it
 //! is returned as `Err(EarlyAnswer(result))`, which stops serde. That is not a failure.
 //!
-//! A value can be missing in two ways. An *omitted* field counts as the empty value of its type. An
-//! *absent* value, such as a key that a map lacks, follows `result_if_not_found`.
-//! Negation is applied once, at the end of the path. Lists and maps on the way pass the result on.
+//! A value can be missing in two ways. An *omitted* field (skipped by serde, or JSON `null`) counts
+//! as the empty value of its type. An *absent* value (`None`, or a key that a map lacks) has no
+//! value to compare. Whichever function decides the result calls `negate_if_needed`, once.
 
 use std::fmt::Display;
 
@@ -68,7 +68,8 @@ struct ValueTest<'a> {
 enum Condition<'a> {
     /// A comparison that the filter contains.
     Check(&'a Check),
-    /// Tests whether the value is exactly this string. It is used for list elements and map keys.
+    /// Tests whether a list element or map key is exactly this string. This is a step within a
+    /// comparison, so it is not negated.
     IsString(&'a str),
     /// Parses a string field as JSON, follows the rest of the selector inside it, and applies this
     /// condition to the value found there.
@@ -80,6 +81,10 @@ enum Condition<'a> {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct EarlyAnswer(bool);
+
+/// Ends a comparison that cannot be completed, because the query's budget is exceeded or the row
+/// fails to serialise.
+const GIVE_UP: EarlyAnswer = EarlyAnswer(false);
 
 impl<'a> ValueTest<'a> {
     fn evaluate<T: Serialize + ?Sized>(self, value: &T) -> bool {
@@ -100,12 +105,13 @@ impl<'a> ValueTest<'a> {
         if self.budget.spend(units) {
             Ok(())
         } else {
-            Err(EarlyAnswer(false))
+            Err(GIVE_UP)
         }
     }
 
-    fn negate_if_needed(self, holds: bool) -> Result<bool, EarlyAnswer> {
-        Ok(holds != self.negated)
+    /// Inverts a result if the operator is negated, such as `!=` or `not in`.
+    fn negate_if_needed(self, holds: bool) -> bool {
+        holds != self.negated
     }
 
     /// Returns the result of this comparison when nothing was found: either the selected value does
@@ -121,10 +127,9 @@ impl<'a> ValueTest<'a> {
             // the same, and clients rely on it.
             Condition::Check(Check::Matches(_)) => true,
             // No element was found, so `is empty` holds.
-            Condition::Check(Check::Empty) => !self.negated,
-            // Operators such as `==` and `in` are false when nothing was found. Their negated
-            // forms, such as `!=` and `not in`, are true.
-            _ => self.negated,
+            Condition::Check(Check::Empty) => self.negate_if_needed(true),
+            // Operators such as `==` and `in` do not hold when nothing was found.
+            _ => self.negate_if_needed(false),
         }
     }
 
@@ -157,7 +162,7 @@ impl<'a> ValueTest<'a> {
             Check::Empty => true,
             Check::Matches(regex) => regex.is_match("", self.budget),
         };
-        holds != self.negated
+        self.negate_if_needed(holds)
     }
 
     /// Follows the rest of the selector's path through parsed JSON, and evaluates the comparison on
@@ -186,12 +191,23 @@ impl<'a> ValueTest<'a> {
         }
     }
 
+    /// True if a string satisfies `check`, before negation.
+    fn holds_for_text(self, check: &Check, text: &str) -> bool {
+        match check {
+            Check::EqualText(wanted) => wanted == text,
+            Check::Substring(wanted) => text.contains(wanted.as_str()),
+            Check::Matches(regex) => regex.is_match(text, self.budget),
+            // These are compiled for other types. `is empty`, for one, is only for lists and maps.
+            Check::EqualBool(_) | Check::EqualInt(_) | Check::Contains(_) | Check::Empty => false,
+        }
+    }
+
     fn check_number(self, number: i128) -> Result<bool, EarlyAnswer> {
         let holds = match self.condition {
             Condition::Check(Check::EqualInt(wanted)) => *wanted == number,
             _ => false,
         };
-        self.negate_if_needed(holds)
+        Ok(self.negate_if_needed(holds))
     }
 
     /// Starts to visit a list, map or struct, and charges its elements to the query's budget.
@@ -218,7 +234,7 @@ macro_rules! numbers {
 macro_rules! not_in_rows {
     ($($method:ident($($argument:ty),*) -> $answer:ty),*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$answer, EarlyAnswer> {
-            Err(EarlyAnswer(self.negated))
+            Err(EarlyAnswer(self.negate_if_needed(false)))
         }
     )*};
 }
@@ -244,30 +260,23 @@ impl<'a> Serializer for ValueTest<'a> {
             Condition::Check(Check::EqualBool(wanted)) => *wanted == value,
             _ => false,
         };
-        self.negate_if_needed(holds)
+        Ok(self.negate_if_needed(holds))
     }
 
     fn serialize_str(self, text: &str) -> Result<bool, EarlyAnswer> {
         self.spend(text.len() / BYTES_PER_UNIT)?;
-        match self.condition {
-            Condition::IsString(wanted) => Ok(wanted == text),
-            Condition::Check(Check::EqualText(wanted)) => self.negate_if_needed(wanted == text),
-            Condition::Check(Check::Substring(wanted)) => {
-                self.negate_if_needed(text.contains(wanted.as_str()))
-            }
-            Condition::Check(Check::Matches(regex)) => {
-                self.negate_if_needed(regex.is_match(text, self.budget))
-            }
-            Condition::Check(_) => self.negate_if_needed(false),
+        Ok(match self.condition {
+            Condition::IsString(wanted) => wanted == text,
+            Condition::Check(check) => self.negate_if_needed(self.holds_for_text(check, text)),
             Condition::InsideJson(check) => {
                 let json = serde_json::from_slice(text.as_bytes()).unwrap_or(Json::Null);
                 let test = ValueTest {
                     condition: Condition::Check(check),
                     ..self
                 };
-                Ok(test.evaluate_json(&json))
+                test.evaluate_json(&json)
             }
-        }
+        })
     }
 
     fn serialize_none(self) -> Result<bool, EarlyAnswer> {
@@ -356,7 +365,7 @@ impl<'a> Container<'a> {
             Condition::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => true,
             _ => return Ok(()),
         };
-        Err(EarlyAnswer(holds != test.negated))
+        Err(EarlyAnswer(test.negate_if_needed(holds)))
     }
 
     /// Returns true if `value` serialises to exactly the string `wanted`.
@@ -462,6 +471,6 @@ impl ser::SerializeStruct for Container<'_> {
 
 impl ser::Error for EarlyAnswer {
     fn custom<T: Display>(_: T) -> EarlyAnswer {
-        EarlyAnswer(false)
+        GIVE_UP
     }
 }

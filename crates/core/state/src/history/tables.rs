@@ -139,8 +139,9 @@ impl HistoryTables {
                 continue;
             }
 
-            let row = kv.find(key);
-            let history = self.get(key, row);
+            // The key's row after the whole log entry, which may have written the key again.
+            let current_row = kv.find(key);
+            let history = self.get(key, current_row);
             let recorded = history.as_ref().map_or(&[][..], |history| &history.changes);
             let last = recorded.last();
             // A key gets only one change per log entry, even if the entry writes it several times.
@@ -168,7 +169,7 @@ impl HistoryTables {
                 is_quick,
             });
             trim_changes(&mut changes, changes_max);
-            self.store(key, row, changes);
+            self.store(key, current_row, changes);
         }
         self.enforce_limits(wall_ms, ages);
     }
@@ -230,9 +231,10 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
+        // `oldest_created` finds a row only if the oldest change of the whole group is a note.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
-            self.notes_dropped_through = self.notes_dropped_through.max(index);
+            raise(&mut self.notes_dropped_through, index);
         } else if let Some(ByKey(list)) = self.keys.get(key)
             && list.changes.len() > 1
         {
@@ -245,7 +247,7 @@ impl HistoryTables {
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
         }
-        group.rule.floor = group.rule.floor.max(index);
+        raise(&mut group.rule.floor, index);
     }
 
     /// Stores or replaces the list of changes of one key, both in `keys` and in the key's group.
@@ -273,7 +275,7 @@ impl HistoryTables {
         // The list supersedes the row's creation note, which cannot be erased because readers share
         // the row. Raise `notes_dropped_through`, so that scans check whether the note is live.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
-            self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
+            raise(&mut self.notes_dropped_through, row.modify_index);
             self.convert_to_list(row);
         }
         self.put(ChangeList {
@@ -311,6 +313,9 @@ impl HistoryTables {
 
     /// Replaces the row's creation note, if it is live, by a list to which more changes can be
     /// added.
+    ///
+    /// This is meant for a row that a write has replaced, and that scans therefore no longer meet.
+    /// If the row stays in the KV table, the caller must raise `notes_dropped_through`.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
         if self.has_live_note(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
@@ -479,7 +484,10 @@ impl HistoryTables {
     /// Sets the limits on how much KV history is kept under `prefix`, or removes them if `limits`
     /// is `None`. For the empty prefix, `None` restores the default limits.
     pub(super) fn set_rule(&mut self, index: Index, prefix: &Key, limits: Option<Limits>) {
+        // The rule that has applied so far: that of `prefix` itself, or of a shorter prefix.
         let earlier = self.rule_of(&prefix.0).clone();
+        let has_own_rule = earlier.prefix == *prefix;
+        // Nothing was recorded while the history was off, so it is incomplete up to this entry.
         let was_off = earlier.limits.changes == 0;
         let floor = if was_off { index } else { earlier.floor };
 
@@ -489,24 +497,23 @@ impl HistoryTables {
         let moved_lists = self.take_lists(&target, &earlier.prefix);
         let moved_rows = self.take_noted_rows(&target, &earlier.prefix);
 
-        let limits = match limits {
-            None if prefix.is_empty() => Some(Limits::default()),
-            limits => limits,
-        };
-        match limits {
-            Some(limits) => self.load_rule(Rule {
+        if limits.is_some() || prefix.is_empty() {
+            self.load_rule(Rule {
                 prefix: prefix.clone(),
-                limits,
+                limits: limits.unwrap_or_default(),
                 floor,
-            }),
-            None if earlier.prefix == *prefix => {
-                Arc::make_mut(&mut self.groups).retain(|group| group.rule.prefix != *prefix);
-                self.add_gap(prefix.clone(), floor);
-            }
-            None => {}
+            });
+        } else if has_own_rule {
+            self.remove_rule(prefix, floor);
         }
 
         self.put_back(prefix, &moved_rows, moved_lists);
+    }
+
+    /// Removes the rule for `prefix` with its group, and keeps the rule's `floor` as a gap.
+    fn remove_rule(&mut self, prefix: &Key, floor: Index) {
+        Arc::make_mut(&mut self.groups).retain(|group| group.rule.prefix != *prefix);
+        self.add_gap(prefix.clone(), floor);
     }
 
     /// Puts back the histories that `set_rule` took out, trimmed to the rule that now applies to
@@ -515,7 +522,7 @@ impl HistoryTables {
         let changes_max = self.rule_of(&prefix.0).limits.changes as usize;
         if changes_max == 0 {
             for row in noted_rows {
-                self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
+                raise(&mut self.notes_dropped_through, row.modify_index);
             }
             return;
         }
@@ -723,6 +730,11 @@ fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
     }
 }
 
+/// Raises `bound` to `index`, unless it is higher already.
+fn raise(bound: &mut Index, index: Index) {
+    *bound = index.max(*bound);
+}
+
 fn copy_with_room_for_one(recorded: &[Change]) -> Changes {
     let mut changes = Changes::with_capacity(recorded.len() + 1);
     changes.extend(recorded.iter().cloned());
@@ -741,7 +753,9 @@ fn trim_changes(changes: &mut Changes, changes_max: usize) {
         .take_while(|change| change.is_quick)
         .count();
     if quick_count > QUICK_KEPT {
-        changes.remove(changes.len() - 1 - QUICK_KEPT);
+        // The burst was trimmed after each earlier change, so only one change has to go.
+        let oldest_kept = changes.len() - QUICK_KEPT;
+        changes.remove(oldest_kept - 1);
     }
     keep_newest(changes, changes_max);
 }

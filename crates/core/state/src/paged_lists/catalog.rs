@@ -4,8 +4,8 @@
 //! Each list first finds the rows that match the query, with their health. `page` then counts and
 //! sorts them, and builds the full entry only for the rows on the requested page.
 //!
-//! Node and service names are compared without regard to case: a `folded` name is in lower case.
-//! `folded_services` is unrelated to that: it folds sidecars into the rows of their services.
+//! Node and service names ignore case: `folded()` gives a name in lower case, and `Folded` compares
+//! names that way. `section` boxes an iterator, so that the arms of a `match` have the same type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,6 +44,8 @@ const OUTPUT_BYTES_MAX: usize = 4096;
 /// Failing checks are looked up by the id of their service instance. A node-level check belongs to
 /// no instance, so it is stored under this empty id.
 const NODE_ITSELF: &str = "";
+/// The path, in a filter expression, of the name of an instance's service: `Service.Service`.
+const SERVICE_NAME_FIELD: &[&str] = &["Service", "Service"];
 
 /// The context for answering one `ListQuery` from the catalog. The methods that build a page return
 /// `None` if evaluating the query's filter expression takes too many steps.
@@ -55,8 +57,9 @@ pub(super) struct Listing<'a> {
     search: Search,
     /// Limits the work that the query's filter may do.
     budget: Budget,
-    /// The worst check of every node and instance that has a failing check, grouped by node. After
-    /// `add_failing_sidecars`, the checks of an instance include those of its sidecars.
+    /// The worst check of every node and instance that has a failing check, by the lower-case name
+    /// of the node. After `add_failing_sidecars`, the checks of an instance include those of its
+    /// sidecars.
     failing: SortedMap<&'a NodeName, NodeFailures<'a>>,
     /// True if the token may read every node and service.
     shows_whole_catalog: bool,
@@ -113,10 +116,10 @@ impl<'a> Listing<'a> {
     /// not listed.
     pub fn folded_services(mut self) -> Option<Page<(ListedService, HealthCounts)>> {
         self.add_failing_sidecars();
-        let has_mesh = !self.tables.by_connect.is_empty();
+        let has_mesh_endpoints = !self.tables.by_connect.is_empty();
         let found = self
             .found_services()
-            .filter(|found| !(has_mesh && self.is_shown_with_destinations(found.row)));
+            .filter(|found| !(has_mesh_endpoints && self.is_shown_with_destinations(found.row)));
         self.page(found, |name, status| {
             (
                 self.describe_service(name, status),
@@ -208,17 +211,17 @@ impl<'a> Listing<'a> {
     fn found_services(&self) -> impl Iterator<Item = Found<&'a ServiceName>> {
         let ListQuery { node, service, .. } = self.query;
         let lists_everything = node.is_none() && service.is_none() && !self.is_narrowed();
-        // The fast path `all_services` does not check the permissions for nodes, which seeing an
-        // instance requires. So use it only if the token may read every node.
+        // Seeing an instance requires permission for its service and its node. The fast path
+        // `all_services` checks only the first, so use it only if the token may read every node.
         let services = if lists_everything && self.permissions.shows_all(Resource::Node) {
             self.all_services()
         } else {
             self.matching_services(|row| self.is_searched_service(row))
         };
-        services.into_iter().map(|(row, health)| Found {
-            is_exact: self.search.is_exact_match(row.as_str()),
+        services.into_iter().map(|(name, health)| Found {
+            is_exact: self.search.is_exact_match(name.as_str()),
             health,
-            row,
+            row: name,
         })
     }
 
@@ -249,12 +252,13 @@ impl<'a> Listing<'a> {
             status,
             instances: self.count_by_health(instances()),
             tags: first_tags(all_tags),
-            problem: problem.map(|row| self.describe_check(row, TEXT_BYTES_MAX)),
+            problem: problem.map(|check| self.describe_check(check, TEXT_BYTES_MAX)),
         }
     }
 
-    /// Returns every service with its health. This is the fast path for a list without a search or
-    /// filter: it counts the instances only of services that have a failing check.
+    /// Returns the lower-case name and the health of every service that the token may read. This is
+    /// the fast path for a list without a search or filter: it counts the instances only of
+    /// services that have a failing check.
     fn all_services(&self) -> Vec<(&'a ServiceName, Health)> {
         let failing_services = self.failing_services();
         // Both lists are sorted by name, so one pass over each of them is enough.
@@ -301,10 +305,7 @@ impl<'a> Listing<'a> {
     fn shows_service(&self, name: &ServiceName) -> bool {
         // ACL rules are case-sensitive. If any instance spells the name with capitals, checking the
         // permission for the lower-case name is not enough, so each instance is checked.
-        let has_capitalised_instance = seconds_of(&self.tables.capitalised, name.clone())
-            .next()
-            .is_some();
-        if has_capitalised_instance {
+        if self.has_capitalised_instance(name) {
             self.listed_instances(Some(name), any_instance)
                 .next()
                 .is_some()
@@ -313,7 +314,16 @@ impl<'a> Listing<'a> {
         }
     }
 
+    /// Returns true if an instance spells this lower-case service name with capitals.
+    fn has_capitalised_instance(&self, name: &ServiceName) -> bool {
+        // `capitalised` is a set of pairs. `seconds_of` yields the instances paired with `name`.
+        seconds_of(&self.tables.capitalised, name.clone())
+            .next()
+            .is_some()
+    }
+
     /// Returns the services that have matching instances, each with the health of those instances.
+    /// A name is spelled as in the first of them.
     fn matching_services(
         &self,
         matches: impl Fn(&ServiceRow) -> bool,
@@ -349,6 +359,11 @@ impl<'a> Listing<'a> {
         self.query.filter.is_some() || !self.search.is_empty()
     }
 
+    /// Returns true if the token may read everything, and the query has no filter or search string.
+    fn hides_no_row(&self) -> bool {
+        self.shows_whole_catalog && !self.is_narrowed()
+    }
+
     pub fn instances(&self) -> Option<Page<ListedInstance>> {
         let matches = |row: &ServiceRow| {
             self.search.accepts([row.id.as_str(), row.service.as_str()])
@@ -370,7 +385,7 @@ impl<'a> Listing<'a> {
             tags: first_tags(tags(row)),
             problem: self
                 .worst_failing_check(row)
-                .map(|row| self.describe_check(row, TEXT_BYTES_MAX)),
+                .map(|check| self.describe_check(check, TEXT_BYTES_MAX)),
         })
     }
 
@@ -474,7 +489,7 @@ impl<'a> Listing<'a> {
             self.query.status,
             Some(Failing | Only(Health::Warning | Health::Critical))
         );
-        lists_only_failing && self.shows_whole_catalog && !self.is_narrowed()
+        lists_only_failing && self.hides_no_row()
     }
 
     /// Counts the rows, and builds the requested page. Exact matches of the search come first, and
@@ -544,14 +559,13 @@ impl<'a> Listing<'a> {
         let rows: Section<'a, &'a Arc<ServiceRow>> = match (service, node) {
             (Some(service), _) => section(self.tables.instances(service)),
             (None, Some(node)) => section(self.instances_on(node)),
-            (None, None) => self.candidates(),
+            (None, None) => self.candidate_instances(),
         };
         let only_node = node.map(|node| Folded(node.as_str()));
         let rows =
             rows.filter(move |row| only_node.is_none_or(|name| name == Folded(row.node.as_str())));
         rows.filter(move |row| {
-            // Without ACL limits, a search or a filter, none of the three tests below can fail.
-            if self.shows_whole_catalog && !self.is_narrowed() {
+            if self.hides_no_row() {
                 return true;
             }
             self.permissions.shows_instance(row) && matches(row) && self.instance_passes_filter(row)
@@ -563,12 +577,10 @@ impl<'a> Listing<'a> {
     /// The shortcut needs a token that may read everything. A response is flagged as "filtered by
     /// ACLs" when the scan meets a hidden instance, so scanning only the named services would
     /// reveal that a hidden service with such a name exists.
-    fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
+    fn candidate_instances(&self) -> Section<'a, &'a Arc<ServiceRow>> {
         let tables = self.tables;
         let possible_names = match &self.query.filter {
-            Some(filter) if self.shows_whole_catalog => {
-                filter.possible_values(&["Service", "Service"])
-            }
+            Some(filter) if self.shows_whole_catalog => filter.possible_values(SERVICE_NAME_FIELD),
             _ => None,
         };
         let Some(names) = possible_names else {
@@ -660,7 +672,7 @@ impl<'a> Listing<'a> {
             status,
             instances: instances.filter(|row| self.shows(row)).count(),
             meta: row.meta.as_ref().map(Into::into).unwrap_or_default(),
-            problem: problem.map(|row| self.describe_check(row, TEXT_BYTES_MAX)),
+            problem: problem.map(|check| self.describe_check(check, TEXT_BYTES_MAX)),
         }
     }
 

@@ -1,12 +1,13 @@
 //! Applies the commands of pushes. A push writes many KV keys atomically.
 //!
-//! A push that is too large for one command arrives in `Part` commands, whose edits wait in the
-//! table `staged` until `Finish` arrives.
+//! A push that is too large for one command arrives in `Part` commands. It is *incomplete*, and its
+//! edits wait in the table `staged`, until `Finish` arrives.
 //!
-//! A push with a plan becomes a rollout, also called a staged rollout, which is unrelated to that
-//! table. Each step of the plan shows the new values to more nodes, and `Pass` begins the next
-//! step. After the plan's steps, a final step writes the keys, and the rollout then keeps the edits
-//! that would undo the write. `Stop` ends a rollout early, and applies those edits if it has any.
+//! A push with a plan becomes a *rollout*, whose id is the log index at which it began. Each step
+//! of the plan shows the new values to more nodes, and `Pass` begins the next step. After the
+//! plan's steps, a final step writes the keys. `Stop` ends a rollout early, and undoes that write.
+//!
+//! `Rollout::edits` holds the new values until the final step, and then the edits that undo them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,16 +37,16 @@ const INCOMPLETE_MAX: usize = 64;
 /// The size includes key names, whereas `PUSH_BYTES_MAX` counts only values. The limit leaves room
 /// for four pushes of the maximum size, plus half as much again for their key names.
 const INCOMPLETE_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
-/// The maximum number of staged rollouts that may run at the same time.
+/// The maximum number of rollouts that may run at the same time.
 const RUNNING_MAX: usize = 8;
-/// How many staged rollouts stay in the state after they have finished or been stopped.
+/// How many rollouts stay in the state after they have finished or been stopped.
 const ENDED_MAX: usize = 16;
 /// The modify index that stands for a key that does not exist.
 const NO_SUCH_KEY: Index = Index(0);
 /// The error for a push whose stored parts do not match what its sender expects.
 const PART_MISSING: &str = "a part of the push is missing: it has paused for too long";
 
-/// A command for a push, which writes many KV keys atomically, or for a staged rollout, which is a
+/// A command for a push, which writes many KV keys atomically, or for a rollout, which is a
 /// push that reaches the nodes in steps. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PushCommand {
@@ -72,7 +73,7 @@ pub enum PushCommand {
     /// Records that step number `step` of the rollout `id` has succeeded, so that the next step can
     /// begin. Steps are counted from 1.
     Pass { id: Index, step: u64 },
-    /// Stops and undoes the staged rollout that is running for `prefix`. If `id` is given, the
+    /// Stops and undoes the rollout that is running for `prefix`. If `id` is given, the
     /// rollout must also have that id.
     Stop {
         prefix: Key,
@@ -131,7 +132,7 @@ impl PushCommand {
 }
 
 /// Applies a `PushCommand`. `by` holds the author and the reason that the KV history will record
-/// for this log entry. If the entry writes the keys at the end of a staged rollout, `by` is
+/// for this log entry. If the entry writes the keys at the end of a rollout, `by` is
 /// replaced by the author and reason with which the rollout was started.
 pub(crate) fn apply(
     writer: &mut Writer<'_>,
@@ -221,15 +222,20 @@ fn try_apply(
             }
         }
         PushCommand::Follow(nodes) => {
-            let follows = &mut writer.tables.pushes.follows;
-            for (node, prefixes) in nodes {
-                if prefixes.is_empty() {
-                    follows.remove(&node.folded());
-                } else {
-                    follows.insert(node.folded(), Arc::new(prefixes.clone()));
-                }
-            }
+            record_follows(writer.tables, nodes);
             Ok(0)
+        }
+    }
+}
+
+/// Records the KV prefixes that each node watches. An empty set removes the record of its node.
+fn record_follows(tables: &mut Tables, nodes: &[(NodeName, BTreeSet<Key>)]) {
+    let follows = &mut tables.pushes.follows;
+    for (node, prefixes) in nodes {
+        if prefixes.is_empty() {
+            follows.remove(&node.folded());
+        } else {
+            follows.insert(node.folded(), Arc::new(prefixes.clone()));
         }
     }
 }
@@ -256,7 +262,7 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     }
 }
 
-/// Ends all running staged rollouts without writing any key. A restore from a backup calls this,
+/// Ends all running rollouts without writing any key. A restore from a backup calls this,
 /// because it replaces the keys that the rollouts would change.
 pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     let running: Vec<_> = writer.tables.pushes.running().cloned().collect();
@@ -292,6 +298,7 @@ fn store_part(
     // exceeds a size limit is thus discarded, and does not keep using buffer space.
     let mut push = incomplete_pushes.remove(&id).unwrap_or_default();
     push.prefix = prefix.clone();
+    // Despite the field's name, this is the cluster's running time, which `drop_abandoned` uses.
     push.wall_ms = tables.system.running_ms();
     push.bytes += encoded_bytes(&edits) as u64;
     let others_bytes: u64 = incomplete_pushes.values().map(|other| other.bytes).sum();
@@ -327,16 +334,16 @@ fn take_edits(
     last_edits: &[Edit],
 ) -> Result<Vec<Edit>, Refusal> {
     let incomplete_pushes = &mut tables.pushes.staged;
-    let is_staged = incomplete_pushes
+    let has_parts = incomplete_pushes
         .get(&id)
-        .is_some_and(|staged| staged.prefix == *prefix);
-    let staged = if is_staged {
+        .is_some_and(|push| push.prefix == *prefix);
+    let parts = if has_parts {
         incomplete_pushes.remove(&id)
     } else {
         None
     };
-    let mut edits = staged
-        .map(|staged| Arc::unwrap_or_clone(staged.edits))
+    let mut edits = parts
+        .map(|push| Arc::unwrap_or_clone(push.edits))
         .unwrap_or_default();
     if edits.len() as u64 != expected_stored_edits {
         return Err(Refusal::Invalid(PART_MISSING.to_owned()));
@@ -396,9 +403,8 @@ fn check_keys(prefix: &Key, sorted_edits: &[Edit]) -> Result<(), Refusal> {
 
 /// Writes the edits to the keys, and returns the edits that would undo that.
 fn write_edits(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
-    // Skip keys that are locked by a session. `take_edits` normally removes them, but a staged
-    // rollout may have started before the cluster was upgraded to a version that protects locked
-    // keys.
+    // Skip keys that are locked by a session. `take_edits` normally removes them, but a rollout may
+    // have started before the cluster was upgraded to a version that protects locked keys.
     let edits: Vec<&Edit> = edits
         .iter()
         .filter(|edit| locks::allows(writer.tables, edit))
@@ -423,7 +429,7 @@ fn write_edits(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
     undo_edits
 }
 
-/// Starts a staged rollout, which sends `edits` to the nodes in the steps that `plan` lists.
+/// Starts a rollout, which sends `edits` to the nodes in the steps that `plan` lists.
 /// Returns the number of keys that the whole rollout changes.
 fn begin(
     writer: &mut Writer<'_>,
@@ -490,7 +496,7 @@ fn begin(
     Ok(keys)
 }
 
-/// Moves a staged rollout of new KV values on to its next step, or marks it as completed if the
+/// Moves a rollout of new KV values on to its next step, or marks it as completed if the
 /// final step has passed. If an unrelated write has changed one of the rollout's keys before the
 /// final step, the rollout is stopped instead.
 fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) {
@@ -499,15 +505,17 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) {
         end(writer, rollout, Ending::Completed);
         return;
     }
+    // The keys must still be as they were when the rollout began.
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
         stop(writer, rollout, &conflict);
         return;
     }
 
-    rollout.begun.push(writer.index);
     // The final step, which follows the plan's steps, writes the values to the KV store.
-    let is_final_step = rollout.written().is_some();
+    let is_final_step = rollout.begun.len() == rollout.plan.steps.len();
+    rollout.begun.push(writer.index);
     if is_final_step {
+        // The KV history attributes the write to whoever started the rollout.
         by.clone_from(&rollout.by);
         let undo_edits = write_edits(writer, &rollout.edits);
         rollout.edits = Arc::new(undo_edits);
@@ -521,7 +529,7 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) {
     put(writer, rollout);
 }
 
-/// Stops a staged rollout. If the rollout has already written its keys, their old values are
+/// Stops a rollout. If the rollout has already written its keys, their old values are
 /// restored, unless another write has changed one of the keys since. Returns the number of restored
 /// keys.
 fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
@@ -530,10 +538,10 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
         return 0;
     }
 
+    // The keys must still be as the rollout has written them. Otherwise, restoring the old values
+    // would overwrite an unrelated write.
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
-        // Restoring the old values would overwrite an unrelated write to one of the keys.
-        //
-        // If that write is also the `cause`, mention it only once. The message is replicated state,
+        // If the conflict is also the `cause`, mention it once. The message is replicated state,
         // so below the log format `LEVEL_SAFETY` it keeps the repetition of older versions.
         let error = if conflict == cause && writer.tables.has_safety_rules() {
             format!("{cause}, so it is not undone")
@@ -550,17 +558,17 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     restored_keys
 }
 
-/// How a staged rollout ends. The strings are error messages.
+/// How a rollout ends. The strings are error messages.
 enum Ending {
     Completed,
-    /// The staged rollout was stopped, and the keys have their old values.
+    /// The rollout was stopped, and the keys have their old values.
     Undone(String),
     /// The rollout was stopped after writing its keys. The old values were not put back, because an
     /// unrelated write has since changed one of the keys.
     NotUndone(String),
 }
 
-/// Marks a staged rollout as ended. If more than `ENDED_MAX` ended rollouts are then stored,
+/// Marks a rollout as ended. If more than `ENDED_MAX` ended rollouts are then stored,
 /// removes the oldest.
 fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
     let is_undone = matches!(ending, Ending::Undone(_));
@@ -573,6 +581,7 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
         error,
         is_undone,
     });
+    // An ended rollout keeps the names of its keys, but not their values.
     let without_value = |edit: &Edit| Edit {
         row: Arc::new(edit.row.without_value()),
         ..*edit
@@ -583,7 +592,8 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
     put(writer, rollout);
     // The rollout's error message can include a program's output, and so may quote KV values. Erase
     // it if it might quote a key whose history is turned off, because such values must not be kept.
-    errors::purge(writer.tables, None);
+    let further_keys_to_erase = None;
+    errors::purge(writer.tables, further_keys_to_erase);
     evict_oldest_ended(writer.tables);
 }
 

@@ -34,21 +34,21 @@ pub const DELETED_METHODS_MAX: usize = 1024;
 /// is safer than leaving it valid.
 fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     let created = token.version.created;
-    // The issuer of `token` is unknown, so treat this datacenter as the issuer. Otherwise no
-    // datacenter would revoke the token when its auth method is deleted.
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // Check for the primary's current era first. A secondary that was restored from the primary's
-    // backup lists the primary's eras among its own, and would otherwise conclude that it had
-    // issued the primary's tokens.
+    // A secondary that was restored from the primary's backup lists the primary's eras among its
+    // own. Rule out the primary's current era, or its tokens would count as issued here.
+    let own_epochs = &copies.lines.of(RowFamily::Access).epochs;
+    !is_in_current_era_of_primary(copies, created) && own_epochs.has_era(created.era())
+}
+
+/// True if this datacenter replicates ACL objects, and `write` is from the era that the replication
+/// has reached in the primary's log.
+fn is_in_current_era_of_primary(copies: &CopyTables, write: EpochIndex) -> bool {
     let acl_replication = copies.streams.get(&CopyScope::Access);
     let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
-    if position_in_primary.is_some_and(|position| position.era() == created.era()) {
-        return false;
-    }
-    let own_epochs = &copies.lines.of(RowFamily::Access).epochs;
-    own_epochs.has_era(created.era())
+    position_in_primary.is_some_and(|position| position.era() == write.era())
 }
 
 /// Returns the locally stored global tokens that came from a login to this datacenter's auth method
@@ -82,28 +82,29 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     predates_deletion && was_issued_here(copies, token)
 }
 
-/// True if `token` was created by a login, and this datacenter has since deleted it, for example in
-/// a logout.
+/// True if `token` was created by a login, and is among the global tokens that were recently
+/// deleted in this datacenter, for example in a logout.
 pub fn is_revoked_login(copies: &CopyTables, token: &VersionedRow) -> bool {
     let is_login = matches!(&token.row, CopiedRow::Acl(row) if is_login_token(row));
     is_login && copies.was_revoked(&token.row.id())
 }
 
-/// Records the deletion of an auth method.
+/// Records the deletion of an auth method. This is the first of two steps, and `queue_revocations`
+/// is the second.
 pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
     if ignores_deleted_methods(writer) {
         return;
     }
     remember_deletion(writer, method);
-    // Tell the secondary datacenters that the auth method was deleted, so that they delete the
-    // tokens that the method has issued. Replicating the deletion of each token is not enough. The
-    // primary may have lost some of the tokens, for example in a restore, while a secondary still
+    // The auth method itself is not replicated, but its deletion is, so that the secondary
+    // datacenters delete the tokens that it has issued. Replicating the deletion of each token is
+    // not enough: the primary may have lost some, for example in a restore, while a secondary still
     // has them.
     writer.global_rows.push(RowId::acl(AclKind::Method, method));
 }
 
-/// Call this when the auth method `method` is deleted. In a secondary datacenter, it records that
-/// the primary must still revoke the global tokens that the method has issued.
+/// In a secondary datacenter, records that the primary must still revoke the global tokens that the
+/// deleted auth method `method` has issued. Call this after `note_deleted_method`.
 ///
 /// Returns the accessor ids of those tokens. The caller must delete them locally.
 pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<String> {
@@ -173,7 +174,9 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
         // Zero means that the row has not diverged: the operator has just resolved the conflict.
         branch: 0,
     };
-    copies.versions.insert(row.id(), (version, index));
+    // The stored version applies until a write after `stored_at` changes the token.
+    let stored_at = index;
+    copies.versions.insert(row.id(), (version, stored_at));
 }
 
 /// Preserves, across a restore, the record of which datacenter issued each global login token. Call
@@ -197,8 +200,8 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
-            // `with_version` disregards a stored version if the token's create or modify index is
-            // above `stored_at`, so use the higher of the two.
+            // A stored version applies only while neither of the token's two indexes is above
+            // `stored_at`. Both come from the backup, so take the higher one.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

@@ -50,33 +50,12 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     }
 
     let head = head(view, &query.scope);
-    let epochs = &view.copies().lines.of(query.scope.family()).epochs;
-    // `query.after` identifies the last write of this cluster that the asking datacenter has
-    // replicated. If this cluster has lost that write, or was restored after it, ignore
-    // `query.after` and send all rows.
-    let after = query.after.filter(|after| epochs.continues_from(*after));
-    // Another server of this cluster may have sent writes that this one has not applied yet. The
-    // query then keeps waiting. If it times out, the reply has older rows, which is harmless
-    // because the asking datacenter ignores writes that it has already seen.
-    let is_behind = after.is_some_and(|after| after.index > head.position.index);
-    // `None` means that the changes cannot be listed: the position is unusable, lies ahead of this
-    // server, or is older than the remembered changes. The reply then falls back to all rows.
-    let changed_ids = match after {
-        Some(after) if !is_behind => changed_rows(view, &query.scope, after.index),
-        _ => None,
-    };
-    let has_news = match (&changed_ids, after) {
-        (Some(ids), Some(after)) => {
-            !ids.is_empty() || has_position_moved(view, query, &head, after)
-        }
-        _ => true,
-    };
-    // An index above `asked_index` ends the blocking query. A server that is behind keeps the query
-    // waiting until it has caught up.
-    let index = if has_news && !is_behind {
-        head.position.index.max(next_index)
-    } else {
-        asked_index
+    let progress = progress_of_asker(view, query, &head);
+    let has_news = !matches!(progress, Progress::UpToDate);
+    // An index above `asked_index` ends the blocking query.
+    let index = match progress {
+        Progress::UpToDate | Progress::Ahead => asked_index,
+        Progress::Lacks(_) | Progress::Unknown => head.position.index.max(next_index),
     };
 
     let mut changes = SourceChanges {
@@ -90,12 +69,13 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         purges: Vec::new(),
         history_off: Vec::new(),
     };
-    match (query.detail, changed_ids) {
+    match (query.detail, progress) {
         (CopyDetail::OwnToken, _) => add_own_token(view, permissions, &mut changes),
-        (CopyDetail::Position, _) => {}
-        _ if !has_news => {}
-        (CopyDetail::Changes, Some(ids)) => add_rows(view, ids, &mut changes),
-        _ => add_all(view, &query.scope, &mut changes),
+        (CopyDetail::Position, _) | (_, Progress::UpToDate) => {}
+        (CopyDetail::Changes, Progress::Lacks(ids)) => add_rows(view, ids, &mut changes),
+        (CopyDetail::All, _) | (CopyDetail::Changes, Progress::Ahead | Progress::Unknown) => {
+            add_all(view, &query.scope, &mut changes);
+        }
     }
 
     let may_see_secrets =
@@ -106,6 +86,41 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         }
     }
     (index, Body::Copies(Some(changes.into())))
+}
+
+/// How far the asking datacenter has got, compared with this server.
+enum Progress {
+    /// It has all changes, and needs no new position.
+    UpToDate,
+    /// It lacks the changes to these rows. If there are none, it only needs a new position.
+    Lacks(SortedMap<RowId, Index>),
+    /// Another server of this cluster has sent it writes that this one has not applied yet, so the
+    /// query keeps waiting. If it times out, the reply has all of this server's older rows. That is
+    /// harmless, because the asking datacenter ignores writes that it has already seen.
+    Ahead,
+    /// What it lacks is not known, so it gets all rows.
+    Unknown,
+}
+
+/// Compares `query.after`, the last write of this cluster that the asking datacenter has
+/// replicated, with this server's own position in `head`.
+fn progress_of_asker(view: &View, query: &CopyQuery, head: &SourceHead) -> Progress {
+    let epochs = &view.copies().lines.of(query.scope.family()).epochs;
+    // The position is useless if this cluster has lost that write, or was restored after it.
+    let Some(after) = query.after.filter(|after| epochs.continues_from(*after)) else {
+        return Progress::Unknown;
+    };
+    if after.index > head.position.index {
+        return Progress::Ahead;
+    }
+    let Some(ids) = changed_rows(view, &query.scope, after.index) else {
+        return Progress::Unknown;
+    };
+    if ids.is_empty() && !has_position_moved(view, query, head, after) {
+        Progress::UpToDate
+    } else {
+        Progress::Lacks(ids)
+    }
 }
 
 /// Builds the metadata for a reply about the rows in `scope`: how far this datacenter's log has
@@ -124,19 +139,22 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     }
 }
 
-/// Returns the index of the latest write to the rows of `family`.
+/// Returns the index of the latest write to the rows of `family`, up to which this datacenter's
+/// lineage names its own writes.
 ///
-/// The last log entry would not do, because it can be the empty entry of a new Raft leader. That
-/// entry appears to belong to the previous epoch until a later one records the new epoch's id, so
-/// the same index could be reported under two ids.
+/// The last log entry would not do for that, because it can be the empty entry of a new Raft
+/// leader. That entry appears to belong to the previous epoch until a later one records the new
+/// epoch's id, so the same index could be reported under two ids.
 fn last_write_index(view: &View, family: RowFamily) -> Index {
     let tables = view.copies();
-    let log = &tables.lines.of(family).log;
+    let last_change = tables.lines.of(family).log.last;
     match family {
-        // Events such as a restore raise `log.last`, but ordinary KV writes do not. Erasing old
+        // Events such as a restore raise `last_change`, but ordinary KV writes do not. Erasing old
         // values counts as a write too, because other datacenters must replicate the erasure.
-        RowFamily::Keys => log.last.max(view.kv().newest_index()).max(tables.erased_at),
-        RowFamily::Access | RowFamily::Entries => log.last,
+        RowFamily::Keys => last_change
+            .max(view.kv().newest_index())
+            .max(tables.erased_at),
+        RowFamily::Access | RowFamily::Entries => last_change,
     }
 }
 
@@ -299,6 +317,7 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
 
     if *scope == CopyScope::Entries {
         for (id, deletion) in view.copies().deleted_intentions.iter() {
+            // Only for a deletion that was made here does `deletion.index` identify the write.
             if deletion.is_own {
                 let write = line.epochs.write_at(deletion.index);
                 changes.deleted_intentions.push((id.clone(), write));

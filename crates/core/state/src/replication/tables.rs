@@ -1,13 +1,12 @@
-//! The state of replication between datacenters: what this one copies from others, how far that has
-//! got, and where its rows (ACL objects, configuration entries and keys) differ from theirs.
+//! The state of replication (`Copy` in type names) between datacenters: what this one replicates,
+//! how far that has got, and where its rows differ from those of their source.
 //!
-//! - A `RowFamily` is one of those three kinds. A `CopyScope` is all or part of one family.
-//! - A stream is the replication of one `CopyScope` from one source datacenter.
-//! - An epoch is a stretch of one cluster's log. Each election, restore or recovery begins a new
+//! - Rows are of three *families*: ACL objects, configuration entries and keys. A *scope* is all or
+//!   part of one family. A *stream* replicates one scope from one source datacenter.
+//! - An *epoch* is a stretch of one cluster's log. Each election, restore or recovery begins a new
 //!   one. An epoch and an index together identify a write across all datacenters.
-//! - A `Line` holds this datacenter's own epochs and recent changes for one family.
-//! - A `Lineage` is a set of known writes, stored as the last index seen in each epoch. `written`
-//!   has our own writes, `learned` the replicated ones, and `seen` both.
+//! - A *lineage* is a set of known writes. It consists of version vectors, which hold the last
+//!   index seen in each epoch.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -32,8 +31,8 @@ const END_OF_LOG: Index = Index(u64::MAX);
 pub struct CopyTables {
     /// The bookkeeping that lets other datacenters replicate the writes made in this one.
     pub(super) lines: Lines,
-    /// Version vectors of the writes that this datacenter has replicated from other datacenters.
-    /// Replication uses them to tell whether an incoming row is new or has been seen before.
+    /// The lineage of the writes that this datacenter has replicated from other datacenters. It
+    /// tells whether an incoming row is new or has been seen before.
     pub(super) learned: Lineage,
     /// For each row that was replicated from another datacenter, the version that it had there and
     /// the local index at which it was stored. A row with a higher modify index has since been
@@ -64,8 +63,8 @@ pub struct CopyTables {
     /// includes the details of that promotion.
     pub(super) ownership: Option<Ownership>,
     /// The `primary_datacenter` setting that each server has reported, by Raft id. A changed
-    /// setting takes effect once a majority of the servers report it. A server without an entry is
-    /// assumed to have the value that is already in effect, `Ownership::configured`.
+    /// setting takes effect, and is stored in `ownership`, once a majority of the servers report
+    /// it. A server without an entry is assumed to have the value that is in effect.
     pub(super) configured: SortedMap<u64, String>,
     /// The index at which the replication setup last changed. The setup says which datacenter is
     /// the primary, and what this datacenter replicates from where.
@@ -251,24 +250,25 @@ impl CopyTables {
             .is_some_and(|conflict| conflict.kind == ConflictKind::OnlyHere)
     }
 
-    /// True once this datacenter has replicated rows in `scope`, and has stored the version vector
+    /// True once this datacenter has replicated rows in `scope`, and has stored the lineage
     /// that came with them. False if it has never replicated those rows, or only with an older
-    /// version of Tribune, which has no version vectors.
+    /// version of Tribune, which has no lineages.
     pub fn has_learned(&self, scope: &CopyScope) -> bool {
         self.learned
             .parts()
             .any(|(learned_scope, _)| learned_scope.shared_with(scope).is_some())
     }
 
-    /// True if this datacenter may lack some of the primary datacenter's ACL tokens, because token
-    /// replication was off for a time. Even after token replication is turned on again, the result
-    /// stays true until all ACL objects have been fetched anew.
+    /// True if this datacenter is about to fetch all ACL objects anew, and has missed changes to
+    /// the primary's tokens because token replication was off for a time. Turning token replication
+    /// on again leads to this state, until that fetch is complete.
     ///
     /// To find out whether token replication is off at the moment, use
     /// `StreamSettings::lacks_tokens`.
     pub fn has_skipped_tokens(&self) -> bool {
         let stream = self.streams.get(&CopyScope::Access);
-        stream.is_some_and(|stream| stream.cursor.is_none()) && self.learned.skips_tokens()
+        let must_fetch_all = stream.is_some_and(|stream| stream.cursor.is_none());
+        must_fetch_all && self.learned.skips_tokens()
     }
 
     /// If the rows in `scope` are read-only because they are replicated from another datacenter,
@@ -279,30 +279,30 @@ impl CopyTables {
     /// then stay writable, so this returns `None`.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
         let stream = self.streams.get(scope)?;
+        self.is_source_recent(scope).then_some(stream)
+    }
+
+    /// True if the source of the rows in `scope` is known to run a recent version of Tribune. There
+    /// are two signs of that:
+    ///
+    /// - An operator has promoted a new primary, which older versions cannot do. This says nothing
+    ///   about KV keys, because their source need not be the primary.
+    /// - The source has sent a lineage, which older versions do not.
+    fn is_source_recent(&self, scope: &CopyScope) -> bool {
+        // A claim is the announcement that a datacenter has been promoted to primary.
         let was_any_promoted = self
             .ownership()
             .is_some_and(|ownership| ownership.claim.is_some());
-        let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
-        // Two signs show that the source datacenter runs a recent version:
-        //
-        // - It has sent version vectors (`has_learned`), which older versions do not.
-        // - An operator has promoted a new primary, which older versions cannot do. This says
-        //   nothing about KV keys, because their source need not be the primary.
-        if is_guarded_by_promotion || self.has_learned(scope) {
-            Some(stream)
-        } else {
-            None
-        }
+        let is_source_primary = scope.family() != RowFamily::Keys;
+        (was_any_promoted && is_source_primary) || self.has_learned(scope)
     }
 
-    /// Returns version vectors that summarize which writes to the given set of rows this datacenter
-    /// has made or replicated.
+    /// Returns the lineage of all writes in `scope` that this datacenter has made or replicated.
     pub fn seen(&self, scope: &CopyScope) -> Lineage {
         self.lineage(scope, END_OF_LOG)
     }
 
-    /// Returns a version vector of the writes that this datacenter has made itself to the rows in
-    /// `scope`. Replicated writes are left out.
+    /// Returns the lineage of the writes in `scope` that this datacenter has made itself.
     pub fn written(&self, scope: &CopyScope) -> Lineage {
         let mut lineage = Lineage::default();
         let epochs = &self.lines.of(scope.family()).epochs;
@@ -310,8 +310,7 @@ impl CopyTables {
         lineage
     }
 
-    /// Returns version vectors that summarize all writes that this datacenter has replicated, and
-    /// its own writes up to the index `last`.
+    /// Like `seen`, but leaves out this datacenter's own writes after the index `last`.
     pub(super) fn lineage(&self, scope: &CopyScope, last: Index) -> Lineage {
         let mut lineage = self.learned.within(scope);
         let epochs = &self.lines.of(scope.family()).epochs;
@@ -343,15 +342,18 @@ impl CopyTables {
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
-            // Zero means that the row has not diverged from that of other datacenters.
+            // `branch` is zero unless a datacenter has kept its own content in a conflict, and has
+            // marked the row with a random number. Later edits of the row inherit that mark.
             branch: 0,
         };
         if let Some((source_version, copied_at)) = self.versions.get(&id) {
-            if row.create_index() <= *copied_at {
+            let was_recreated_here = row.create_index() > *copied_at;
+            let was_changed_here = row.modify_index() > *copied_at;
+            if !was_recreated_here {
                 version.created = source_version.created;
                 version.branch = source_version.branch;
             }
-            if row.modify_index() <= *copied_at {
+            if !was_changed_here {
                 version.changed = source_version.changed;
             }
         }
@@ -370,7 +372,7 @@ impl CopyTables {
     /// still the primary. The other datacenter's copy of the intention is then outdated, and must
     /// not be brought back here.
     ///
-    /// `source` holds version vectors of the writes that the other datacenter has seen.
+    /// `source` is the lineage of the writes that the other datacenter has seen.
     pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
         self.deleted_intentions.get(id).is_some_and(|deletion| {
             if deletion.is_own {
@@ -380,7 +382,8 @@ impl CopyTables {
                 // The deletion was replicated, possibly from a former primary, and its exact write
                 // was not recorded. So it counts as unseen unless `source` includes all writes that
                 // this datacenter has replicated.
-                !source.covers(&self.learned.within(&CopyScope::Entries))
+                let replicated_writes = self.learned.within(&CopyScope::Entries);
+                !source.covers(&replicated_writes)
             }
         })
     }
@@ -388,7 +391,7 @@ impl CopyTables {
     /// True if this datacenter remembers that the token was revoked. It remembers up to 10,000
     /// global tokens. Replication asks this so that it does not bring a revoked token back.
     ///
-    /// Comparing version vectors is not enough for that. For example, if the primary restores a
+    /// Comparing lineages is not enough for that. For example, if the primary restores a
     /// backup that stores no versions, a revoked token in that backup looks like a new write.
     pub fn was_revoked(&self, id: &RowId) -> bool {
         self.revoked.has(id)

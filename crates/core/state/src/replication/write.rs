@@ -1,13 +1,12 @@
-//! The commands that copy rows between datacenters. Each one identifies the state that it was
+//! The commands that replicate rows between datacenters. Each one identifies the state that it was
 //! planned for, so any server may send it, and a command that arrives late changes nothing.
 //!
 //! - A *stream* replicates one set of rows (a `CopyScope`) from another datacenter, its source. Its
-//!   *cursor* is the point in the source's log that it has reached.
+//!   *cursor* is the point in the source's log that it has reached. Its *revision* rises with each
+//!   change that it stores, which makes older plans outdated.
 //! - A *plan* is a list of changes from the source. It is stored in *parts*, one per log entry.
-//! - An *epoch* is a stretch of one cluster's log. A *lineage* holds version vectors: the last
-//!   index seen in each epoch. Old epochs are *folded* into one to save space.
-//! - `lines` has a `log` for each kind of row, for those who copy from us. Its `rows` are our own
-//!   changes, and `last` is the newest. Whoever has not reached its `floor` must fetch all rows.
+//! - A *lineage* holds version vectors, which say which writes a datacenter has seen: the last
+//!   index in each *epoch*, or stretch of one cluster's log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -198,9 +197,9 @@ fn copy_tables<'a>(writer: &'a mut Writer<'_>) -> &'a mut CopyTables {
 /// that have left the cluster.
 fn record_configured_primary(writer: &mut Writer<'_>, raft_id: u64, primary: &str) {
     let servers = writer.tables.members.servers.clone();
-    let configured = &mut copy_tables(writer).configured;
-    configured.retain(|id, _| servers.contains_key(id));
-    configured.insert(raft_id, primary.to_owned());
+    let reports = &mut copy_tables(writer).configured;
+    reports.retain(|id, _| servers.contains_key(id));
+    reports.insert(raft_id, primary.to_owned());
 }
 
 fn begin_epochs(writer: &mut Writer<'_>, random: u64, first_index: Index) {
@@ -250,9 +249,10 @@ fn remove_outdated_streams(
                 continue;
             }
             Some(_) => {}
-            // This datacenter becomes the owner of the rows, and the version vector that it sends
-            // to others covers its own writes only up to `log.last`. Advance that index, because
-            // local edits of replicated rows, such as a resolved conflict, may not have done so.
+            // This datacenter becomes the owner of the rows. The lineage that it sends to others
+            // covers its own writes only up to `log.last`, the index of its newest recorded change.
+            // Advance that index, because local edits of replicated rows, such as a resolved
+            // conflict, may not have done so.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -350,7 +350,7 @@ fn apply_changes<'a>(
         stream.lose_cursor(index);
         if let Some(progress) = progress {
             stream.cursor = progress.cursor;
-            stream.is_foreign = learned.is_none();
+            stream.is_foreign = progress.learned.is_none();
             stream.upstream.clone_from(&progress.upstream);
         }
     }
@@ -365,27 +365,40 @@ fn apply_changes<'a>(
         acl::mark_as_copy(writer);
     }
 
-    let may_forget_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
-    let tables = copy_tables(writer);
-    let learned_before = tables.learned.clone();
-    if let Some(learned) = learned {
-        tables.learned.merge(learned);
-    }
-    if may_forget_epochs {
-        tables.learned.forget_folded_epochs();
-    }
+    let has_lineage_changed = merge_lineage(writer, learned);
 
     // A third datacenter may in turn replicate from us. It gets changed keys from this server's
     // buffer of recent changes, which includes replicated ones, so keys need nothing more.
-    if scope.family() == RowFamily::Keys {
-        return;
+    let family = scope.family();
+    if family != RowFamily::Keys && (has_changed || has_lineage_changed) {
+        require_full_fetch(writer, family);
     }
-    // For other rows, our list of recent changes holds only writes that originated here. Raise
-    // `floor` to mark it as incomplete, so that a third datacenter fetches all rows.
-    if has_changed || learned_before != tables.learned {
-        tables.lines.of_mut(scope.family()).log.floor = index;
-        writer.events.push(Event::Copies);
+}
+
+/// Adds the writes that the source has seen, if they are given, to those that this datacenter has
+/// replicated. Returns true if the stored lineage has changed.
+fn merge_lineage(writer: &mut Writer<'_>, source_lineage: Option<&Lineage>) -> bool {
+    let may_forget_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
+    let tables = copy_tables(writer);
+    let learned_before = tables.learned.clone();
+    if let Some(source_lineage) = source_lineage {
+        tables.learned.merge(source_lineage);
     }
+    if may_forget_epochs {
+        // Old epochs are folded into one to save space, and then need no entries of their own.
+        tables.learned.forget_folded_epochs();
+    }
+    learned_before != tables.learned
+}
+
+/// Wakes the datacenters that replicate `family` from this one, and makes them fetch all its rows.
+///
+/// They normally read this datacenter's list of recent changes, but that list omits replicated
+/// writes. Raising its `floor` marks it as incomplete up to the current log entry.
+fn require_full_fetch(writer: &mut Writer<'_>, family: RowFamily) {
+    let index = writer.index;
+    copy_tables(writer).lines.of_mut(family).log.floor = index;
+    writer.events.push(Event::Copies);
 }
 
 /// True if this datacenter may mark its ACL tables as a replica of the primary's. Among other
@@ -398,9 +411,9 @@ fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool 
     let Some(learned) = learned else {
         return false;
     };
-    // Older versions of Tribune set `has_acl_copies` without storing version vectors, so that
-    // combination is taken to mean that all local ACL objects came from the primary. Setting the
-    // flag with empty vectors would thus make objects created here pass for replicas.
+    // Do not set the mark while the lineage is empty. That is the state that older versions of
+    // Tribune leave behind, and it is read as "all ACL objects here came from the primary". Objects
+    // that were created here would then pass for replicas.
     //
     // Servers from before `LEVEL_DELETIONS` lack this check, and all must apply an entry alike.
     !learned.is_empty() || writer.tables.system.level < LEVEL_DELETIONS
@@ -426,15 +439,11 @@ fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochInd
         return false;
     }
 
+    // Plans that are under way were computed without this token, so reject their remaining parts.
     stream.revision = index;
     stream.next_part = None;
     change_row(writer, &RowChange::Put(token.row.clone(), token.version));
-    copy_tables(writer)
-        .lines
-        .of_mut(RowFamily::Access)
-        .log
-        .floor = index;
-    writer.events.push(Event::Copies);
+    require_full_fetch(writer, RowFamily::Access);
     true
 }
 

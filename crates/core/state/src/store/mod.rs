@@ -59,8 +59,8 @@ pub struct Store {
     journal: FeedJournal,
 }
 
-/// A state that is being loaded from the records of a snapshot. The records must arrive in the
-/// order in which [`View::records`] produced them.
+/// Loads a state from the records of a Raft snapshot. (Restoring a backup is a command, in the
+/// module `backup`.) The records must arrive in the order in which [`View::records`] produced them.
 #[derive(Debug, Default)]
 pub struct Restore {
     format: DataFormat,
@@ -159,6 +159,15 @@ pub struct AppliedEntry {
     pub events: Vec<Event>,
 }
 
+/// The tables as they were before a command. The journal compares them with the new ones to find
+/// the changed rows. KV keys need no clone, because a command reports their old rows itself.
+struct StateBefore {
+    /// `None` if the command cannot change the catalog.
+    catalog: Option<catalog::CatalogTables>,
+    /// All tables, or `None` if the journal expects no change to configuration entries or CA roots.
+    mesh: Option<Box<Tables>>,
+}
+
 /// Why a snapshot could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -185,25 +194,41 @@ impl Store {
     /// Applies the next entry. Entries must arrive in order, each once. If the entry repeats a
     /// write that was already applied, nothing changes and the earlier outcome is returned.
     pub fn apply(&mut self, entry: &Entry) -> AppliedEntry {
-        self.begin_journal();
-
-        // The journal of recent changes, which client agents follow, needs the rows as they were
-        // before this command. So clone the tables that the command may change.
-        let is_kv = matches!(entry.command, Command::Kv(_));
-        let catalog_before = if is_kv {
-            None
-        } else {
-            Some(self.tables.catalog.clone())
-        };
+        self.ensure_journal_has_begun();
         let kv_floor_before = self.tables.kv.floor;
+        let before = self.state_before(&entry.command);
+        let (mut applied, key_changes) = self.run(entry, Answers::Kept);
+        self.record_in_journal(entry, before, key_changes, &mut applied);
+        self.note_erasures(&entry.command, kv_floor_before, &mut applied);
+        applied
+    }
+
+    /// Clones the tables that `command` may change, and whose old rows the journal needs.
+    fn state_before(&self, command: &Command) -> StateBefore {
+        let is_kv = matches!(command, Command::Kv(_));
         let may_change_mesh = matches!(
-            entry.command,
+            command,
             Command::Entries(_) | Command::Connect(_) | Command::Copies(_)
         );
-        let tables_before = may_change_mesh.then(|| Box::new(self.tables.clone()));
+        StateBefore {
+            catalog: (!is_kv).then(|| self.tables.catalog.clone()),
+            mesh: may_change_mesh.then(|| Box::new(self.tables.clone())),
+        }
+    }
 
-        let (mut applied, key_changes) = self.run(entry, Answers::Kept);
-
+    /// Adds the rows that an entry has changed to the journal, which client agents follow.
+    fn record_in_journal(
+        &mut self,
+        entry: &Entry,
+        before: StateBefore,
+        key_changes: KeyChanges,
+        applied: &mut AppliedEntry,
+    ) {
+        let StateBefore {
+            catalog: catalog_before,
+            mesh: tables_before,
+        } = before;
+        let is_kv = matches!(entry.command, Command::Kv(_));
         if !is_kv {
             let index = applied.index;
             let wall_ms = entry.stamp.wall_ms;
@@ -234,23 +259,29 @@ impl Store {
         if must_wake_subscribers {
             applied.events.push(Event::JournalTurned);
         }
+    }
+
+    /// Tells the journal if `command` has erased old KV values or removed tombstones. Neither
+    /// changes a row. `kv_floor_before` is the value of `kv.floor` before the command.
+    fn note_erasures(
+        &mut self,
+        command: &Command,
+        kv_floor_before: Index,
+        applied: &mut AppliedEntry,
+    ) {
         // The journal could still reveal erased KV values, so clear it too. Wake its subscribers,
         // because they cannot continue from a cleared journal.
-        if matches!(&entry.command, Command::History(command) if command.forgets_values()) {
+        if matches!(command, Command::History(command) if command.forgets_values()) {
             self.journal.clear(applied.index);
             applied.events.push(Event::JournalTurned);
         }
 
         // Removing old tombstones changes no key, but can raise `kv.floor`, the lowest index that a
         // query for a KV prefix reports. Client agents that cache such queries need the new index.
-        let reaps_tombstones = matches!(
-            entry.command,
-            Command::System(SystemCommand::ReapOldest { .. })
-        );
+        let reaps_tombstones = matches!(command, Command::System(SystemCommand::ReapOldest { .. }));
         if reaps_tombstones || self.tables.kv.floor != kv_floor_before {
             self.journal.reaped = applied.index;
         }
-        applied
     }
 
     /// Applies an entry whose outcome nobody waits for, such as during replay after a restart. The
@@ -298,7 +329,12 @@ impl Store {
         };
 
         replication::track(&mut writer, &entry.command, &outcome);
+        let has_history = writer.tables.history.has_begun();
         record_history(&mut writer, &entry.command, authorship);
+        if has_history {
+            // Discard the buffered parts of each bulk KV write whose sender has gone silent.
+            push::drop_abandoned(writer.tables);
+        }
         let Writer { events, keys, .. } = writer;
         // Record the lock delays that this entry has started. Older versions of Tribune do not keep
         // them in the replicated state, so this waits for the log format `LEVEL_SAFETY`.
@@ -337,14 +373,15 @@ impl Store {
     /// the previous command and the next one is not counted.
     pub fn skip(&mut self, at: LogIndex) {
         assert!(at > self.at, "entries are applied in order, each once");
-        self.begin_journal();
+        self.ensure_journal_has_begun();
         self.at = at;
         if let Some(clock) = &mut self.tables.system.age_clock {
             clock.interrupt();
         }
     }
 
-    fn begin_journal(&mut self) {
+    /// Makes the journal start after the last applied entry, unless it has started already.
+    fn ensure_journal_has_begun(&mut self) {
         self.journal
             .begin(Index(self.at.0 + self.tables.system.index_base));
     }
@@ -459,9 +496,9 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // With an age clock, the KV history finds its oldest values by index, because dates mislead
-        // if the wall clock has jumped. The history can still be sorted by date if this command
-        // enabled the age clock or restored a backup.
+        // Dates mislead if the wall clock has jumped, so with an age clock the KV history finds its
+        // oldest values by index. Switch it to that order, in case this command has just enabled
+        // the age clock or restored a backup.
         tables.history.order_by_index();
     }
     if !tables.history.has_begun() {
@@ -507,15 +544,14 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
             .history
             .record(&tables.kv, index_and_time, ages, authorship, keys);
     }
-    // Discard the buffered parts of each bulk KV write whose sender has gone silent.
-    push::drop_abandoned(tables);
 }
 
 /// Starts an empty KV history, when the cluster has just been upgraded to a format version that
 /// supports one.
 fn begin_history(tables: &mut Tables, index: Index) {
     tables.history = tables.history.emptied(tables.kv.index);
-    if tables.has_safety_rules() {
+    let protects_vault_secrets = tables.has_safety_rules();
+    if protects_vault_secrets {
         // HashiCorp Vault can store its secrets in the KV store, under `vault/`. Record no old
         // values there, or a secret would survive in the KV history after Vault has destroyed it.
         tables

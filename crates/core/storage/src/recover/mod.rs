@@ -71,7 +71,7 @@ pub(crate) fn run(
         }
     }
     let Some(FoundLog {
-        stale,
+        leftovers,
         scan,
         state,
         mut recovered,
@@ -79,10 +79,13 @@ pub(crate) fn run(
     else {
         return create_log(disk, options);
     };
-    // Delete the segments before and after the log. The unused ones go from last to first, with a
+    // Delete the segments before and after the log. The trailing ones go from last to first, with a
     // sync after each, so that a crash cannot leave a gap in the numbers. The next recovery would
     // take the segments before a gap for leftovers of a compaction, and discard the real log.
-    for number in stale.into_iter().chain(scan.unused.iter().rev().copied()) {
+    for number in leftovers
+        .into_iter()
+        .chain(scan.trailing.iter().rev().copied())
+    {
         disk.remove(&segment_file::name(number))?;
         disk.sync_dir()?;
     }
@@ -105,8 +108,8 @@ pub fn read_log(disk: &dyn Disk, options: &WalOptions) -> Result<Option<Recovere
 
 /// What recovery has read from a directory, before it changes any file.
 struct FoundLog {
-    /// The numbers of segments that are not a part of the log any more.
-    stale: Vec<u64>,
+    /// The numbers of the segments before the log, which a compaction failed to delete.
+    leftovers: Vec<u64>,
     scan: Scan,
     state: LogState,
     recovered: RecoveredLog,
@@ -129,9 +132,9 @@ fn find_log(disk: &dyn Disk, options: &WalOptions) -> Result<Option<FoundLog>, O
         };
     }
     let snapshot = newest_snapshot(disk, &mut report)?;
-    let stale = split_stale(&mut numbers);
-    let covered_index = snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
-    let mut scan = scan_segments(disk, options, &numbers, covered_index)?;
+    let leftovers = split_leftovers(&mut numbers);
+    let snapshot_index = snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
+    let mut scan = scan_segments(disk, options, &numbers, snapshot_index)?;
     let (state, entries) = scan.combine(snapshot.as_ref().map(|(meta, _)| meta), &report)?;
     report.segments = state.segments.count();
     let recovered = RecoveredLog {
@@ -141,7 +144,7 @@ fn find_log(disk: &dyn Disk, options: &WalOptions) -> Result<Option<FoundLog>, O
         report,
     };
     Ok(Some(FoundLog {
-        stale,
+        leftovers,
         scan,
         state,
         recovered,
@@ -193,13 +196,13 @@ fn newest_snapshot(
 /// files may survive while later ones are gone, which leaves a gap in the numbers. So all files
 /// before the last gap are treated as leftovers. [`Scan::combine`] checks that the remaining files
 /// contain all entries that are needed.
-fn split_stale(numbers: &mut Vec<u64>) -> Vec<u64> {
+fn split_leftovers(numbers: &mut Vec<u64>) -> Vec<u64> {
     numbers.order();
     let last_gap = numbers
         .windows(2)
         .rposition(|pair| matches!(pair, [number, next] if number + 1 != *next));
-    let stale_count = last_gap.map_or(0, |position| position + 1);
-    numbers.drain(..stale_count).collect()
+    let leftover_count = last_gap.map_or(0, |position| position + 1);
+    numbers.drain(..leftover_count).collect()
 }
 
 /// The content of the log, read segment by segment.
@@ -208,15 +211,16 @@ struct Scan {
     segments: VecDeque<Segment>,
     /// The numbers of the segments after the last one with valid frames. They were usually created
     /// in advance and never used, and recovery deletes them.
-    unused: Vec<u64>,
+    trailing: Vec<u64>,
     /// The header and the position of the newest valid frame read so far.
     last_frame: Option<(FrameMeta, Position)>,
     /// The position just after the newest valid frame read so far.
     end: Position,
     frame_count: u64,
     entries: Vec<LogEntry>,
-    /// The snapshot contains the entries up to this index, so the scan drops their data.
-    covered_index: u64,
+    /// The index of the snapshot, or 0 if there is none. The scan drops the data of the entries up
+    /// to this index, because the snapshot contains them.
+    snapshot_index: u64,
     /// The Raft index just before the first of `entries`. It is `None` until recovery has read an
     /// entry, or a frame that restarts the log after a snapshot.
     base_index: Option<u64>,
@@ -230,10 +234,10 @@ fn scan_segments(
     disk: &dyn Disk,
     options: &WalOptions,
     numbers: &[u64],
-    covered_index: u64,
+    snapshot_index: u64,
 ) -> Result<Scan, OpenError> {
     let mut scan = Scan {
-        covered_index,
+        snapshot_index,
         ..Scan::default()
     };
     for number in numbers {
@@ -264,8 +268,8 @@ fn scan_segments(
 }
 
 impl Scan {
-    /// Reads the frames of one segment. A segment without frames is added to `self.unused`, unless
-    /// it is the oldest, because a log has at least one segment.
+    /// Reads the frames of one segment. A segment without frames is added to `self.trailing`,
+    /// unless it is the oldest, because a log has at least one segment.
     fn read_segment(
         &mut self,
         mut segment: Segment,
@@ -273,33 +277,16 @@ impl Scan {
         bytes: &[u8],
     ) -> Result<(), OpenError> {
         let frames_before = self.frame_count;
-        let is_past_end_of_log = !self.unused.is_empty();
+        let is_past_end_of_log = !self.trailing.is_empty();
         let mut offset = FRAMES_OFFSET;
         while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
             if is_past_end_of_log {
-                // The writer does not skip segments, so a frame after an empty segment must not be
-                // used. If its header shows that synced data was lost, `synced_past` below finds
-                // that.
+                // The writer does not skip segments, so a frame after an empty segment is not part
+                // of the log. If its header shows that synced data was lost, `synced_past` below
+                // finds that, and recovery fails.
                 break;
             }
-            self.check_order(&header.meta, segment.number, file, offset)?;
-
-            let last_index = entries.last().map_or(0, |entry| entry.index);
-            self.supersede_replaced(&mut segment, &header.meta, &entries);
-            self.add_entries(&header.meta, entries, file, offset)?;
-
-            let start = Position {
-                segment: segment.number,
-                offset,
-            };
-            self.last_frame = Some((header.meta, start));
-            offset += header.frame_bytes() as u64;
-            segment.add_frame(offset, last_index);
-            self.end = Position {
-                segment: segment.number,
-                offset,
-            };
-            self.frame_count += 1;
+            offset = self.accept_frame(&mut segment, &header, entries, file, offset)?;
         }
 
         if let Some(synced) = synced_past(&segment, bytes, offset, self.end) {
@@ -320,9 +307,40 @@ impl Scan {
             self.garbage_end = non_zero_end(bytes, offset);
             self.segments.push_back(segment);
         } else {
-            self.unused.push(segment.number);
+            self.trailing.push(segment.number);
         }
         Ok(())
+    }
+
+    /// Adds the valid frame at `offset` to the log. Returns the offset at which the frame ends.
+    fn accept_frame(
+        &mut self,
+        segment: &mut Segment,
+        header: &FrameHeader,
+        entries: Vec<LogEntry>,
+        file: &str,
+        offset: u64,
+    ) -> Result<u64, OpenError> {
+        self.check_order(&header.meta, segment.number, file, offset)?;
+
+        // A segment tracks its highest entry index, which the 0 of an empty frame does not raise.
+        let last_index = entries.last().map_or(0, |entry| entry.index);
+        self.supersede_replaced(segment, &header.meta, &entries);
+        self.add_entries(&header.meta, entries, file, offset)?;
+
+        let start = Position {
+            segment: segment.number,
+            offset,
+        };
+        let end_offset = offset + header.frame_bytes() as u64;
+        segment.add_frame(end_offset, last_index);
+        self.last_frame = Some((header.meta, start));
+        self.end = Position {
+            segment: segment.number,
+            offset: end_offset,
+        };
+        self.frame_count += 1;
+        Ok(end_offset)
     }
 
     /// Marks the entries that a frame overwrites as obsolete, in `current` and all earlier
@@ -441,7 +459,7 @@ impl Scan {
             ));
         }
         self.entries.truncate(kept_count);
-        let covered_count = entries.partition_point(|entry| entry.index <= self.covered_index);
+        let covered_count = entries.partition_point(|entry| entry.index <= self.snapshot_index);
         for entry in entries.iter_mut().take(covered_count) {
             entry.data = Bytes::new();
         }
@@ -459,6 +477,7 @@ impl Scan {
         report: &RecoveryReport,
     ) -> Result<(LogState, Vec<LogEntry>), OpenError> {
         let last_meta = self.last_frame.map(|(meta, _)| meta).unwrap_or_default();
+        // Having no snapshot is like having an empty one at index 0, before the first entry.
         let snapshot_index = snapshot.map_or(0, |snapshot| snapshot.index);
         let snapshot_term = snapshot.map_or(0, |snapshot| snapshot.term);
         // The snapshot must cover the entries that the log lacks: those before the first one read,
@@ -473,22 +492,10 @@ impl Scan {
             });
         }
 
-        let base_index = self.base_index.unwrap_or(snapshot_index);
-        let log_last_index = base_index.saturating_add(self.entries.len() as u64);
-        let covered_count = to_usize(snapshot_index - base_index);
-        let last_covered_entry = covered_count
-            .checked_sub(1)
-            .and_then(|at| self.entries.get(at));
-        // The server may have crashed after saving a snapshot from the leader, but before resetting
-        // its log. The log is then too short for the snapshot, or has another term at its index.
-        let needs_reset = snapshot_index > log_last_index
-            || last_covered_entry.is_some_and(|entry| entry.term != snapshot_term);
-        let mut log_entries = std::mem::take(&mut self.entries);
-        let entries = if needs_reset {
-            Vec::new()
-        } else {
-            log_entries.split_off(covered_count)
-        };
+        let continuation = self.take_entries_after(snapshot_index, snapshot_term);
+        // A log that does not continue the snapshot is discarded, and restarts at the snapshot.
+        let needs_reset = continuation.is_none();
+        let entries = continuation.unwrap_or_default();
         let last_index = snapshot_index.saturating_add(entries.len() as u64);
         let hard_state = raise_to_snapshot(last_meta.hard_state, snapshot_index, snapshot_term);
         if hard_state.commit > last_index {
@@ -519,6 +526,29 @@ impl Scan {
             reset_due: needs_reset,
         };
         Ok((state, entries))
+    }
+
+    /// Empties `self.entries`, and returns those after the snapshot, which must not be older than
+    /// `base_index`.
+    ///
+    /// Returns `None` if the log is too short for the snapshot, or has another term at its index.
+    /// That happens if the server crashed after saving a snapshot from the leader, but before
+    /// resetting its log.
+    fn take_entries_after(
+        &mut self,
+        snapshot_index: u64,
+        snapshot_term: u64,
+    ) -> Option<Vec<LogEntry>> {
+        let mut entries = std::mem::take(&mut self.entries);
+        let base_index = self.base_index.unwrap_or(snapshot_index);
+        let log_last_index = base_index.saturating_add(entries.len() as u64);
+        let covered_count = to_usize(snapshot_index - base_index);
+        let last_covered_entry = covered_count.checked_sub(1).and_then(|at| entries.get(at));
+        let has_other_term = last_covered_entry.is_some_and(|entry| entry.term != snapshot_term);
+        if snapshot_index > log_last_index || has_other_term {
+            return None;
+        }
+        Some(entries.split_off(covered_count))
     }
 }
 

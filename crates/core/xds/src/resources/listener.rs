@@ -48,8 +48,9 @@ impl Listeners<'_> {
     pub fn add(&self, planned: &Listener, snapshot: &mut Snapshot, add_split: AddSplit<'_>) {
         let name = format!("{}:{}", label(planned), planned.address);
         let mut listener = self.build(&name, planned, snapshot, add_split);
-        // A draining listener is left out. It was still built above, because its open connections
-        // need the routes and clusters that `build` adds to the snapshot.
+        // A draining listener is left out, so that its port closes. It was still built above,
+        // because its open connections need the routes and clusters that `build` adds to the
+        // snapshot.
         if planned.is_draining {
             return;
         }
@@ -84,8 +85,7 @@ impl Listeners<'_> {
         let mut trusted_chain = None;
         for site in &planned.sites {
             let is_inbound = planned.role == Role::Inbound;
-            let table_suffix = if is_inbound { INBOUND } else { name };
-            let table_name = site.server_name.clone() + table_suffix;
+            let table_name = route_table_name(name, planned.role, site);
             // An inbound TCP service gets a route table too. If its protocol has just changed from
             // HTTP to TCP, Envoy still needs routes for the HTTP connections that remain open.
             if site.protocol.is_http() || is_inbound {
@@ -115,7 +115,7 @@ impl Listeners<'_> {
             listener.filter_chains.push(chain);
         }
 
-        if is_terminating(planned) {
+        if selects_site_by_sni(planned) {
             let name = "envoy.filters.listener.tls_inspector";
             let typed_config = TlsInspector {}.packed();
             listener
@@ -162,12 +162,12 @@ impl Listeners<'_> {
     /// Returns the filter chain for the connections that match none of `chains`.
     fn default_chain(&self, planned: &Listener, chains: &[FilterChain]) -> Option<FilterChain> {
         match chains.first() {
-            // Even if the listener has no service to route to, its port must be open so that the
+            // Even if the listener has no site to route to, its port must be open so that the
             // proxy's health check passes. A filter chain without filters closes each connection.
             None => Some(FilterChain::default()),
-            // If a terminating gateway has only one service, connections without a matching SNI
-            // name go to that service.
-            Some(first) if is_terminating(planned) && self.plan.identities.len() == 1 => {
+            // If a terminating gateway presents the certificate of only one service, connections
+            // without a matching SNI name go to that service.
+            Some(first) if selects_site_by_sni(planned) && self.plan.identities.len() == 1 => {
                 Some(FilterChain {
                     filter_chain_match: None,
                     ..first.clone()
@@ -177,7 +177,7 @@ impl Listeners<'_> {
         }
     }
 
-    /// Builds the filter chain that passes the connections for one service through `filters`.
+    /// Builds the filter chain that passes the connections for one site through `filters`.
     fn chain(&self, planned: &Listener, site: &Site, mut filters: Vec<Filter>) -> FilterChain {
         let max_connections = planned.connections_max;
         let has_limit = max_connections > 0;
@@ -192,7 +192,7 @@ impl Listeners<'_> {
             Some(message!(ChainMatch {
                 source_type: ConnectionSourceType::SameIpOrLoopback
             }))
-        } else if is_terminating(planned) {
+        } else if selects_site_by_sni(planned) {
             let server_names = [format!("{}{}", site.server_name, self.trust_domain)];
             Some(message!(ChainMatch { server_names }))
         } else {
@@ -287,7 +287,7 @@ impl Listeners<'_> {
         })]
     }
 
-    /// Builds the resource with the HTTP routes of one service.
+    /// Builds the resource with the HTTP routes of one site.
     fn route_table(
         &self,
         name: &str,
@@ -307,17 +307,17 @@ impl Listeners<'_> {
         // Envoy may reject the route table because of a regular expression in an intention. In the
         // fallback table, every intention that uses one denies all requests.
         let fallback = rbac::without_expressions(site)
-            .map(|safe| self.with_intentions(&table, role, &safe).into());
+            .map(|safe| self.encode_table(&table, role, &safe).into());
         Resource {
             clusters,
             fallback,
-            ..self.with_intentions(&table, role, site)
+            ..self.encode_table(&table, role, site)
         }
     }
 
     /// Encodes a copy of a route table as an xDS resource. For an inbound listener, the copy also
     /// gets the service's intentions as RBAC rules, and the proxy's `local_idle_timeout_ms`.
-    fn with_intentions(&self, table: &messages::RouteTable, role: Role, site: &Site) -> Resource {
+    fn encode_table(&self, table: &messages::RouteTable, role: Role, site: &Site) -> Resource {
         let mut table = table.clone();
         if role == Role::Inbound {
             for host in &mut table.virtual_hosts {
@@ -351,7 +351,7 @@ impl Listeners<'_> {
         Some(duration(Duration::from_millis(time_ms).into()).unwrap_or_default())
     }
 
-    /// Builds the filter that handles HTTP for one service, with the route table `table_name`.
+    /// Builds the filter that handles HTTP for one site, with the route table `table_name`.
     fn connection_manager(&self, planned: &Listener, site: &Site, table_name: &str) -> HttpManager {
         let mut manager = HttpManager {
             access_log: self.access_log.to_vec(),
@@ -428,6 +428,17 @@ impl Listeners<'_> {
     }
 }
 
+/// Returns the name of a site's route table. An inbound table is not named after its listener, but
+/// ends with the fixed word `INBOUND`, by which the xDS session recognises it.
+fn route_table_name(listener_name: &str, role: Role, site: &Site) -> String {
+    let suffix = if role == Role::Inbound {
+        INBOUND
+    } else {
+        listener_name
+    };
+    site.server_name.clone() + suffix
+}
+
 fn escaped_slashes(action: Option<EscapedSlashesAction>) -> PathWithEscapedSlashesAction {
     use EscapedSlashesAction as Given;
     use PathWithEscapedSlashesAction as OfEnvoy;
@@ -463,11 +474,11 @@ fn filter(name: &str, typed_config: Any) -> Filter {
     })
 }
 
-/// Returns true if the listener belongs to a terminating gateway, or has no services at all.
+/// Returns true if the listener tells its sites apart by their TLS server name (SNI), as that of a
+/// terminating gateway does. This is also true for a listener without sites.
 ///
-/// The listener's role does not show this, because it is `Inbound` for sidecars too. But a
-/// terminating gateway tells its services apart by SNI, so each of them has a `server_name`.
-fn is_terminating(listener: &Listener) -> bool {
+/// The listener's role does not show this, because it is `Inbound` for sidecars too.
+fn selects_site_by_sni(listener: &Listener) -> bool {
     listener
         .sites
         .iter()
@@ -475,13 +486,15 @@ fn is_terminating(listener: &Listener) -> bool {
 }
 
 /// Returns the name prefixes of the old listeners that Envoy should remove if a partial plan lacks
-/// them. Other listeners that are missing from such a plan may still be wanted.
+/// them. The agent sends a partial plan if it is short of memory or the proxy's ACL token is
+/// revoked, so other listeners that are missing from it may still be wanted.
 ///
 /// The prefix of inbound listeners is always included. Otherwise, an inbound listener could stay
 /// open on an old port, and would never receive new intentions that deny a caller.
 pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
+    // A whole plan is draining while its proxy is deregistered from the agent.
     if plan.is_draining {
         prefixes.push(prefix_to_close_when_draining(plan));
     }
@@ -505,19 +518,16 @@ fn prefix_to_close_when_draining(plan: &Plan) -> String {
 
 /// Returns the part of a listener's name that precedes its address.
 fn label(listener: &Listener) -> String {
-    let site = if is_terminating(listener) {
-        None
-    } else {
-        listener.sites.first()
+    let site = match listener.sites.first() {
+        Some(site) if !selects_site_by_sni(listener) => site,
+        // The listener has no site, or is a terminating gateway's, and serves several alike.
+        _ => return "default".to_owned(),
     };
-    match (listener.role, site) {
-        // The label `default` is for listeners that do not belong to one particular service: those
-        // of a terminating gateway, and those without any service.
-        (_, None) => "default".to_owned(),
-        (Role::Inbound, _) => INBOUND.to_owned(),
-        (Role::Upstream, Some(site)) => site.service.clone(),
-        (Role::Ingress | Role::TlsIngress, Some(site)) => site.protocol.to_string(),
-        (Role::ExposedPath | Role::ExposedCheck | Role::Metrics, Some(site)) => {
+    match listener.role {
+        Role::Inbound => INBOUND.to_owned(),
+        Role::Upstream => site.service.clone(),
+        Role::Ingress | Role::TlsIngress => site.protocol.to_string(),
+        Role::ExposedPath | Role::ExposedCheck | Role::Metrics => {
             let path = site
                 .routes
                 .first()
@@ -528,7 +538,7 @@ fn label(listener: &Listener) -> String {
     }
 }
 
-/// Returns the prefix of the names of Envoy's statistics for one service behind a listener.
+/// Returns the prefix of the names of Envoy's statistics for one site of a listener.
 fn stat_prefix(listener: &Listener, site: &Site) -> String {
     let Site {
         service,
@@ -540,7 +550,7 @@ fn stat_prefix(listener: &Listener, site: &Site) -> String {
             let (_, port) = split_address(&listener.address);
             format!("ingress_upstream_{port}")
         }
-        role if role == Role::Upstream || is_terminating(listener) => {
+        role if role == Role::Upstream || selects_site_by_sni(listener) => {
             format!("upstream.{service}.default.default.{datacenter}")
         }
         // A sidecar's inbound listener, or an exposed path.

@@ -62,7 +62,7 @@ pub enum Reaction {
 struct DueResources {
     resources: Resources,
     /// False if some resources are held back until the client has the Envoy clusters that they
-    /// refer to.
+    /// refer to. A route table for which a gRPC client gets a preview does not count as held back.
     is_all_sendable: bool,
 }
 
@@ -252,8 +252,7 @@ impl Session {
         for subscription in self.subscriptions.values_mut() {
             for held in subscription.held.values_mut() {
                 if held.status == Delivery::Rejected {
-                    // An empty version equals no real one, so the resource is sent again.
-                    held.version.clear();
+                    held.send_again();
                 }
             }
         }
@@ -293,16 +292,7 @@ impl Session {
         } = self.due(kind, subscription, snapshot);
 
         // Remove nothing while resources are held back, because they may be the replacements.
-        let may_remove = is_all_sendable
-            && match kind {
-                // The first response removes no cluster. A client that has reconnected may still
-                // use it in old routes, which cannot be replaced until it subscribes to them again.
-                Clusters => snapshot.is_whole() && !is_first && self.has_current_routes(snapshot),
-                Listeners => true,
-                // The client unsubscribes from these by itself once no listener or cluster refers
-                // to them.
-                Secrets | Endpoints | Routes => false,
-            };
+        let may_remove = is_all_sendable && self.may_remove(kind, is_first, snapshot);
         let is_obsolete =
             |name: &String| may_remove && self.is_due_for_removal(kind, name, snapshot, now);
         let removed: Vec<_> = subscription
@@ -352,6 +342,20 @@ impl Session {
         })
     }
 
+    /// Returns true if the next response of this type may remove resources at all.
+    /// `is_due_for_removal` then picks them. `is_first` is true for the first response of the type.
+    fn may_remove(&self, kind: ResourceType, is_first: bool, snapshot: &Snapshot) -> bool {
+        match kind {
+            // The first response removes no cluster. A client that has reconnected may still use it
+            // in old routes, which cannot be replaced until it subscribes to them again.
+            Clusters => snapshot.is_whole() && !is_first && self.has_current_routes(snapshot),
+            Listeners => true,
+            // The client unsubscribes from these by itself once no listener or cluster refers to
+            // them.
+            Secrets | Endpoints | Routes => false,
+        }
+    }
+
     /// Returns true if the client's listener `name` has been deleted, or if its cluster `name` has
     /// been unused for long enough.
     fn is_due_for_removal(
@@ -379,22 +383,21 @@ impl Session {
         // A resource is normally held back until the client has the clusters that it refers to. The
         // first state-of-the-world response cannot hold anything back, because a client that has
         // reconnected would delete every resource that the response omits.
-        let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
-        // A gRPC client's routes cannot wait for their clusters, because the client requests a
-        // cluster only after it has seen the cluster's name in a route.
+        let is_first_full_list = self.protocol.lists_all(kind) && !subscription.has_responded;
+        // A gRPC client, unlike Envoy, subscribes to clusters by name. Its routes cannot wait for
+        // their clusters, because it requests a cluster only after it has seen the name in a route.
         let is_grpc_route = kind == Routes && !self.wants_all(Clusters);
         let mut due = Resources::new();
         let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
             // A preview extends the client's current routes, so it can be built only if this stream
             // has already sent a version of the route table.
-            let is_new = subscription
-                .held
-                .get(name)
-                .is_none_or(|held| held.resource.is_none());
-            let may_skip_preview = is_new || !self.needs_preview;
+            let has_sent_before = subscription.last_sent(name).is_some();
+            let may_skip_preview = !has_sent_before || !self.needs_preview;
             let is_sent_ahead = is_grpc_route && may_skip_preview;
-            if cannot_wait || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
+            if is_first_full_list || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
+                // A repeated TLS secret gets its file paths spelled differently, so that Envoy
+                // reads the files again. Other resources are sent as they are.
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if is_grpc_route {
                 // Calls would fail on routes to clusters that the gRPC client has not loaded. First
@@ -407,6 +410,22 @@ impl Session {
             }
         }
 
+        self.add_stand_ins(kind, subscription, snapshot, &mut due);
+        DueResources {
+            resources: due,
+            is_all_sendable,
+        }
+    }
+
+    /// Adds to `due` a stand-in for each deleted resource that needs one, unless the client already
+    /// has that stand-in.
+    fn add_stand_ins(
+        &self,
+        kind: ResourceType,
+        subscription: &Subscription,
+        snapshot: &Snapshot,
+        due: &mut Resources,
+    ) {
         let deleted_names = self
             .names(kind)
             .filter(|name| snapshot.is_whole() && !snapshot.of(kind).contains_key(*name));
@@ -418,14 +437,11 @@ impl Session {
                 due.insert(name.clone(), stand_in);
             }
         }
-        DueResources {
-            resources: due,
-            is_all_sendable,
-        }
     }
 
-    /// Returns what to send for a deleted resource to which the client still subscribes, or `None`
-    /// if nothing needs to be sent.
+    /// Returns the stand-in for a deleted resource to which the client still subscribes: either its
+    /// last content, or an empty resource that is marked as a placeholder. Returns `None` if
+    /// nothing needs to be sent.
     fn stand_in_for_deleted(
         &self,
         kind: ResourceType,
@@ -550,7 +566,7 @@ fn isolate_rejected(resources: &mut Resources, subscription: &Subscription, remo
 fn mark_for_resending(subscription: &mut Subscription, names: &BTreeSet<String>) {
     for (name, held) in subscription.held.iter_mut() {
         if names.contains(name) {
-            held.version.clear();
+            held.send_again();
         }
     }
 }

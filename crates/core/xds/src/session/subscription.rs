@@ -26,16 +26,17 @@ pub(super) struct Subscription {
     /// The resources that the client has or was sent, by name.
     pub held: SortedMap<String, Held>,
     /// The nonce of the last response, while the client has neither accepted (ACK) nor rejected
-    /// (NACK) that response. Otherwise `None`.
+    /// (NACK) that response. `Session::receive` clears it.
     pub unanswered: Option<String>,
     /// The error message from the client's last rejection (NACK). It is cleared once no resource of
     /// this type is rejected or waiting for an ACK.
     pub rejection: Option<String>,
+    /// True once this server has sent the client a response of this type.
     pub has_responded: bool,
     /// The names of the resources that the last response removes.
     removing: Vec<String>,
     /// A simpler replacement for a resource that the client has just rejected, together with the
-    /// resource's name. The replacement is sent next.
+    /// resource's name. `Session::fallback` takes the replacement out and sends it next.
     ///
     /// For example, Envoy may reject a route table because an intention in it has a regular
     /// expression that Envoy cannot handle. In the replacement table, every intention that uses a
@@ -43,7 +44,9 @@ pub(super) struct Subscription {
     pub fallback: Option<(String, Arc<Resource>)>,
 }
 
-/// A resource that the client has.
+/// A resource that the client has. The three fields are independent: `version` decides whether the
+/// resource is sent again, `resource` is the content that was last sent, and `status` is the
+/// client's answer to that content.
 pub(super) struct Held {
     /// The version that was sent to the client, or an empty string if the resource must be sent
     /// again.
@@ -66,15 +69,18 @@ impl Held {
         }
     }
 
-    /// Forgets the client's version of the resource, so that the resource is sent again.
-    fn send_again(&mut self) {
+    /// Forgets the client's version of the resource, so that the resource is sent again: an empty
+    /// version equals no real one.
+    pub fn send_again(&mut self) {
         self.version.clear();
     }
 }
 
+/// How the client has answered the last response that contained a resource.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
     Sent,
+    /// The client has accepted the resource, or had it already (`Held::earlier`).
     Accepted,
     Rejected,
 }
@@ -134,9 +140,9 @@ impl Subscription {
             }
             held.status = Delivery::Accepted;
             // An ACK does not prove that Envoy has read a TLS secret's files: it skips them if it
-            // has rejected the same bytes before, perhaps on an earlier stream. So send such a
-            // secret again with its paths respelled. This happens only once, because the respelled
-            // copy has no `respelled` of its own.
+            // has rejected the same bytes before, perhaps on an earlier stream. So send the secret
+            // again in its second form, `respelled`, whose paths are written as `dir/./file`. That
+            // form has the same version and no `respelled` of its own, so this happens only once.
             let is_unproven = held
                 .resource
                 .as_ref()
@@ -153,29 +159,39 @@ impl Subscription {
     /// A retry sends single resources, so there is none if each response must list all
     /// (`lists_all`).
     fn note_rejection(&mut self, reason: &str, removed_names: Vec<String>, lists_all: bool) {
-        let sent: Vec<_> = self
-            .held
-            .iter_mut()
-            .filter(|(_, held)| held.status == Delivery::Sent)
-            .collect();
-        let sent_count = sent.len();
+        let is_sent = |held: &&Held| held.status == Delivery::Sent;
+        let sent_count = self.held.values().filter(is_sent).count();
         if sent_count == 0 {
             // The rejected response may have contained only removals. Do not undo those, or they
-            // would be sent, and rejected, again and again.
+            // would be sent, and rejected, again and again. No resource counts as rejected.
             return;
         }
         self.rejection = Some(reason.to_owned());
 
-        for (name, held) in sent {
-            held.status = Delivery::Rejected;
-            if lists_all {
-                continue;
+        if !lists_all {
+            self.schedule_retry(sent_count);
+            self.undo_removals(removed_names);
+        }
+        for held in self.held.values_mut() {
+            if held.status == Delivery::Sent {
+                held.status = Delivery::Rejected;
             }
+        }
+    }
+
+    /// Decides what to send after the client has rejected a response with `sent_count` resources.
+    fn schedule_retry(&mut self, sent_count: usize) {
+        let sent = self
+            .held
+            .iter_mut()
+            .filter(|(_, held)| held.status == Delivery::Sent);
+        for (name, held) in sent {
             if sent_count > 1 {
                 // The client does not say which of the resources was at fault. Send each one again
                 // in a response of its own, so that the client can accept the valid ones.
                 held.send_again();
             } else {
+                // The only resource was at fault, so send its simpler replacement, if it has one.
                 let simpler = held
                     .resource
                     .as_ref()
@@ -183,14 +199,14 @@ impl Subscription {
                 self.fallback = simpler.map(|simpler| (name.clone(), simpler));
             }
         }
+    }
 
-        if !lists_all {
-            // The client has rejected the whole response, so it still has the resources that the
-            // response told it to remove.
-            for name in removed_names {
-                let unknown_version = String::new();
-                self.held.insert(name, Held::earlier(unknown_version));
-            }
+    /// Records that the client still has the resources that a rejected response told it to remove.
+    /// They count as accepted, because the client had them before that response.
+    fn undo_removals(&mut self, removed_names: Vec<String>) {
+        for name in removed_names {
+            let unknown_version = String::new();
+            self.held.insert(name, Held::earlier(unknown_version));
         }
     }
 
@@ -236,6 +252,11 @@ impl Subscription {
             })
     }
 
+    /// Returns the content that this stream has last sent under `name`, if it is known.
+    pub fn last_sent(&self, name: &str) -> Option<&Arc<Resource>> {
+        self.held.get(name)?.resource.as_ref()
+    }
+
     /// Returns the form of `resource` to send next, which is normally `resource` itself.
     ///
     /// A TLS secret is sent again when Envoy should retry reading its files, for example because
@@ -243,7 +264,7 @@ impl Subscription {
     /// secret is sent in its second form, `respelled`, in which the paths are written as
     /// `dir/./file`.
     pub fn next_spelling(&self, name: &str, resource: &Arc<Resource>) -> Arc<Resource> {
-        let last = self.held.get(name).and_then(|held| held.resource.as_ref());
+        let last = self.last_sent(name);
         let is_repeated = last.is_some_and(|last| last.body == resource.body);
         match &resource.respelled {
             Some(respelled) if is_repeated => respelled.clone(),
@@ -255,7 +276,7 @@ impl Subscription {
     /// the clusters of the route table `new`. grpc-go fails calls if it gets routes before it has
     /// loaded their clusters. Returns `None` if the client already has these dummy routes.
     pub fn preview(&self, name: &str, new: &Resource) -> Option<Arc<Resource>> {
-        let current = self.held.get(name)?.resource.as_ref()?;
+        let current = self.last_sent(name)?;
         preview::with_clusters(current, &new.clusters)
             .filter(|preview| preview.version != current.version)
             .map(Arc::new)
