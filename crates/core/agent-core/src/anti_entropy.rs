@@ -58,15 +58,16 @@ pub(crate) struct AntiEntropy {
     queue: SortedMap<QueuePosition, Item>,
     /// The inverse of `queue`: the position of each queued item.
     positions: SortedMap<Item, QueuePosition>,
-    /// The position in `queue` of the most recently queued item. Once that item has been written to
-    /// the catalog, all earlier ones have been too.
+    /// The highest position given out in `queue` so far. The first item gets position 1, which
+    /// leaves room for `queue_node_first` to put the node in front of it.
     pub last_position: QueuePosition,
     /// The items of the catalog write that is under way, each with its former position in `queue`.
     under_way: Vec<(QueuePosition, Item)>,
     /// The read of the catalog that is under way.
     reading: Option<Reading>,
-    /// True if writes to the catalog are paused after a failure. They resume with the next full
-    /// sync, or when an API request changes a service or check.
+    /// True if writes to the catalog are paused, after a failure or because another agent has this
+    /// node's name. They resume with the next full sync, or when an API request changes a service
+    /// or check.
     pub is_held: bool,
     /// True if a full sync with the catalog is overdue, because this agent was reading or writing
     /// the catalog when the sync should have started.
@@ -189,6 +190,12 @@ impl AntiEntropy {
         sent.or(self.queue.first_key_value().map(|(position, _)| *position))
     }
 
+    /// True if the next write must wait for a read of the catalog. During a conflict over the node
+    /// name, that read ends by pausing the writes.
+    fn must_read_before_write(&self) -> bool {
+        self.reads_first || self.name_holder.is_some()
+    }
+
     /// True while a read or a write of the catalog is under way.
     fn is_busy(&self) -> bool {
         !self.under_way.is_empty() || self.reading.is_some()
@@ -244,24 +251,27 @@ fn read_catalog(state: &mut State, purpose: ReadPurpose) {
 /// Does nothing while another read or write of the catalog is under way, or while writes are paused
 /// after a failure. The changes then stay queued for a later call.
 pub(crate) fn flush(state: &mut State) {
-    let sync = &mut state.sync;
-    let is_busy = sync.is_busy();
-    if sync.is_full_sync_postponed && !is_busy && !sync.is_held && sync.queue.is_empty() {
-        return on_full_sync(state);
+    let sync = &state.sync;
+    if sync.is_busy() || sync.is_held {
+        return;
+    }
+    if sync.queue.is_empty() {
+        if sync.is_full_sync_postponed {
+            on_full_sync(state);
+        }
+        return;
     }
     // If Tribune has just replaced Consul on this node, the statuses of the checks are not known
-    // yet, and a write would report healthy services as critical. So do not write until the
-    // statuses have been read from the catalog, or the checks have run.
-    let awaits_results = matches!(state.inheritance, Inheritance::AwaitsResults(_));
-    if is_busy || awaits_results || sync.is_held || sync.queue.is_empty() {
-        return;
+    // yet, and a write would report healthy services as critical. The statuses come from the
+    // catalog, or else from running the checks.
+    match state.inheritance {
+        Inheritance::AwaitsResults(_) => {}
+        Inheritance::AwaitsCatalog(_) => read_catalog(state, ReadPurpose::BeforeWrite),
+        Inheritance::Complete if sync.must_read_before_write() => {
+            read_catalog(state, ReadPurpose::BeforeWrite);
+        }
+        Inheritance::Complete => begin_write(state),
     }
-    let awaits_catalog = matches!(state.inheritance, Inheritance::AwaitsCatalog(_));
-    if awaits_catalog || sync.reads_first || sync.name_holder.is_some() {
-        read_catalog(state, ReadPurpose::BeforeWrite);
-        return;
-    }
-    begin_write(state);
 }
 
 /// Starts one write to the catalog, with a batch of items from the front of the queue. They stay in
@@ -358,6 +368,7 @@ fn on_written(state: &mut State, written: &[(QueuePosition, Item)]) {
 
     for (_, item) in written {
         sync.uncertain.remove(item);
+        // The service's tags are now in the catalog, unless it is queued again with newer ones.
         if let Item::Service(id) = item
             && !sync.is_queued(item)
             && let Some(service) = state.services.get_mut(id)
@@ -386,28 +397,33 @@ fn on_failed(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
 /// Narrows a denied write down to the offending item, by retrying at once with half as many items.
 /// A single denied item is left for a later retry, so that it does not hold up the others.
 fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
-    let sync = &mut state.sync;
     if let [(_, item)] = sent.as_slice() {
-        // If the denied write was a deregistration, forget the ACL token that was saved for it, so
-        // that the next attempt falls back to the agent's default token.
-        state.tokens.of_removed.remove(item);
-        // The agent retries denied writes every few seconds. If this was one of those retries, the
-        // denial has already been logged and recorded, so do not do that again.
-        let was_denied_before = state.tokens.repeated.remove(item);
-        if was_denied_before {
-            return;
-        }
-        state
-            .effects
-            .push(Effect::Note(Note::Denied(item.to_string())));
-        return catalog_tokens::note_denied(state, item);
+        return on_item_denied(state, item);
     }
 
     // It is unknown which item was denied, so all of them return to their old queue positions.
+    let sync = &mut state.sync;
     sync.items_max = sent.len() / 2;
     for (position, item) in sent {
         sync.queue_at(position, item);
     }
+}
+
+/// Handles a denied write that contained only `item`. The item stays out of the queue, until
+/// `catalog_tokens` puts it back for a periodic repeat or a full sync.
+fn on_item_denied(state: &mut State, item: &Item) {
+    // If the denied write was a deregistration, forget the ACL token that was saved for it, so that
+    // the next attempt falls back to the agent's default token.
+    state.tokens.of_removed.remove(item);
+    // If this write was a periodic repeat, its denial has already been logged and recorded.
+    let was_repeat = state.tokens.repeated.remove(item);
+    if was_repeat {
+        return;
+    }
+    state
+        .effects
+        .push(Effect::Note(Note::Denied(item.to_string())));
+    catalog_tokens::note_denied(state, item);
 }
 
 /// Returns true if the catalog write for `items` should also update this agent's node. A write that
@@ -475,10 +491,12 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         catalog_tokens::retry_denied(state, &mut differs);
     }
 
-    // A read that only precedes a write adds no differences beyond the queued items. Items that are
-    // uncertain or have changed during the read are written even if the catalog looks correct.
     let sync = &mut state.sync;
-    differs.retain(|item| is_full || sync.is_queued(item));
+    if !is_full {
+        // A read before a write serves to skip queued items, and not to find new differences.
+        differs.retain(|item| sync.is_queued(item));
+    }
+    // These items are written even if the catalog looks correct, because the read may be outdated.
     differs.extend(sync.uncertain.iter().cloned());
     differs.extend(changed_meanwhile);
     sync.queue_exactly(differs);

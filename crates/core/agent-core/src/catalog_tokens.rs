@@ -1,9 +1,9 @@
 //! The agent writes each service and check to the catalog with the token that registered it, so
 //! that the servers authorise it again, and nobody borrows the agent's own token.
 //!
-//! An *item* is the node, a service or a check. If ACLs deny its write, the agent retries in two
-//! ways: it repeats a few denied writes every few seconds, and it brings forward the next *full
-//! sync*, which compares all items with the catalog.
+//! An *item* is the node, a service or a check. A write that ACLs deny gets two more chances:
+//! - A *repeat* writes a few denied items every few seconds (`on_retry_due`).
+//! - An early *full sync*, which compares all items with the catalog, writes all (`retry_denied`).
 //!
 //! Invariant: a denied item that is still registered stays denied until a write of it succeeds.
 //! Each full sync writes it again, since a matching row does not prove that its token works.
@@ -27,14 +27,13 @@ use crate::timers::timer_queue::Timer;
 /// How soon a full sync with the catalog starts after ACLs first deny a write. Each further denial
 /// doubles the wait, up to the usual interval between full syncs.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-/// When ACLs deny a catalog write, the agent schedules a full sync to retry it. The wait before
-/// that sync doubles with each retry, at most this many times.
+/// The wait before an early full sync doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 16;
-/// The pause before catalog writes that ACLs have denied are retried, not counting jitter. The
+/// The pause before catalog writes that ACLs have denied are repeated, not counting jitter. The
 /// agent has to poll, because nothing notifies it when an ACL policy is fixed.
 const REPEAT_PAUSE: Duration = Duration::from_secs(4);
 const REPEAT_JITTER: Duration = Duration::from_secs(1);
-/// One round of retries covers at most this many denied services and checks, to limit the load on
+/// One round of repeats covers at most this many denied services and checks, to limit the load on
 /// the servers. The others get their turn in later rounds.
 const REPEATED_ITEMS_MAX: usize = 16;
 
@@ -46,22 +45,22 @@ pub(crate) struct SyncTokens {
     /// For each service or check that was removed locally, the token with which to deregister it
     /// from the catalog. An entry is kept until the catalog reflects the removal.
     pub of_removed: SortedMap<Item, Caller>,
-    /// The permissions of the API request that has just been authorised and is about to be carried
-    /// out.
+    /// The permissions of the API request that is being carried out. `AgentCore::authorize` sets
+    /// them, and `AgentCore::step` resets them after the request.
     pub of_request: Permissions,
-    /// The token of the catalog write that is under way.
+    /// The token of the latest catalog write. Anti-entropy sets it when it begins a write.
     pub of_write: Caller,
     /// The services, checks or node whose catalog writes the servers deny for lack of ACL
     /// permissions. The catalog keeps its previous version of them.
     pub denied: SortedSet<Item>,
-    /// The denied items that are queued again only as a periodic retry. If such a retry is denied
-    /// too, the agent does not log the denial again.
+    /// Those of the `denied` items that are queued or being written as a periodic repeat. If a
+    /// repeat is denied too, the agent does not log the denial again.
     pub repeated: SortedSet<Item>,
-    /// The last item in the previous batch of retried catalog writes. The next batch starts after
-    /// it.
+    /// The last item in the previous round of repeats. The next round starts after it.
     pub last_repeated: Option<Item>,
-    /// How many full syncs with the catalog were scheduled early because ACLs denied a write. Each
-    /// one doubles the wait before the next.
+    /// How many full syncs were scheduled early because ACLs denied a write. Each one doubles the
+    /// wait before the next. The count is reset only when a successful write empties `denied`, or
+    /// when the agent's tokens are replaced.
     pub retries: u32,
 }
 
@@ -72,9 +71,13 @@ impl SyncTokens {
     }
 }
 
-/// The ACL token with which the node, a service or a check is written to the catalog.
+/// The ACL token with which the node, a service or a check is written to the catalog. The first of
+/// these that is set applies:
+/// 1. for a registered service or check, the token of its registration;
+/// 2. for the node or a removed item, `acl.tokens.agent`, and then the token from `keep_token`;
+/// 3. `acl.tokens.default`.
 ///
-/// `a.or(b)` on tokens means `b` if `a` is anonymous, which stands for "not set".
+/// A token that is not set is `Caller::Anonymous`, and `a.or(b)` means `b` if `a` is not set.
 pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
     let tokens = &state.tokens.of_agent;
     let registered_with = match item {
@@ -83,8 +86,7 @@ pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
         Item::Check(id) => state.checks.get(id).map(|check| check_token(state, check)),
     };
     let token = registered_with.unwrap_or_else(|| {
-        // The item is the node, or has been removed from the agent. Prefer `acl.tokens.agent` to
-        // the token that was saved for the item's deregistration.
+        // The item is the node, or has been removed from the agent.
         let of_removed = state.tokens.of_removed.get(item);
         tokens.agent.or(of_removed.unwrap_or(&Caller::Anonymous))
     });
@@ -197,7 +199,7 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
 }
 
 /// Records that ACLs denied a catalog write that contained only `item` (the node, a service or a
-/// check), and schedules a retry.
+/// check), and schedules a repeat and an early full sync.
 pub(crate) fn note_denied(state: &mut State, item: &Item) {
     // A denied write is not repeated if it had no token and was not for a registered service or
     // check. An agent may deliberately run without a token, and let the servers maintain its node
@@ -207,7 +209,11 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
         state.tokens.denied.insert(item.clone());
         schedule_repeat(state);
     }
-    // A full sync retries the denied write too, so bring the next one forward.
+    bring_full_sync_forward(state);
+}
+
+/// Schedules an early full sync after a denied write. The wait doubles from one to the next.
+fn bring_full_sync_forward(state: &mut State) {
     let doublings = state.tokens.retries.min(DOUBLINGS_MAX);
     let wait = RETRY_FIRST * 2_u32.saturating_pow(doublings);
     let is_brought_forward = full_sync_within(state, wait);
@@ -216,8 +222,7 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
     }
 }
 
-/// Starts the timer for retrying catalog writes that ACLs have denied, unless it is already
-/// running.
+/// Starts the timer for the next round of repeats of denied writes, unless it is already running.
 fn schedule_repeat(state: &mut State) {
     if state.schedule.timers.get(&Timer::RetryDenied).is_none() {
         let due = state.now + REPEAT_PAUSE + state.schedule.random(REPEAT_JITTER);
@@ -225,11 +230,11 @@ fn schedule_repeat(state: &mut State) {
     }
 }
 
-/// Retries some of the catalog writes that ACLs have denied, in case the permissions have been
-/// fixed since.
+/// Runs one round of repeats: queues some of the denied catalog writes again, in case the
+/// permissions have been fixed since.
 ///
-/// One call retries at most `REPEATED_ITEMS_MAX` services and checks. The next call continues after
-/// the last of them, so that every denied write is eventually retried.
+/// A round covers at most `REPEATED_ITEMS_MAX` items. The next one continues after the last of
+/// them, so that every denied write gets its turn.
 pub(crate) fn on_retry_due(state: &mut State) {
     let SyncTokens {
         denied,

@@ -88,9 +88,26 @@ struct Waiting {
     /// The position that the request's changes have in the queue of catalog writes. The agent
     /// answers the request only after all writes up to this position have succeeded or failed.
     catalog_position: Option<anti_entropy::QueuePosition>,
-    /// The count of saved changes at which the request's own changes are on disk. It is 0 if the
-    /// reply need not wait for the disk.
-    journal_lines: u64,
+    /// The request's changes are on disk once the journal's count of saved changes reaches this
+    /// value. `None` if the reply need not wait for the disk.
+    saved_changes_needed: Option<u64>,
+}
+
+impl Waiting {
+    /// True if the request's changes are not among the first `saved_changes` of the journal.
+    fn awaits_disk(self, saved_changes: u64) -> bool {
+        self.saved_changes_needed
+            .is_some_and(|needed| needed > saved_changes)
+    }
+
+    /// True if a catalog write that the request waits for has not finished. `first_unwritten` is
+    /// the queue position of the oldest unfinished write.
+    fn awaits_catalog(self, first_unwritten: Option<anti_entropy::QueuePosition>) -> bool {
+        match (self.catalog_position, first_unwritten) {
+            (Some(needed), Some(unwritten)) => unwritten <= needed,
+            _ => false,
+        }
+    }
 }
 
 impl AgentCore {
@@ -192,8 +209,8 @@ impl AgentCore {
         !self.state.tokens.denied.is_empty()
     }
 
-    /// True if the catalog write under way only retries items that were denied before, so that
-    /// another denial need not be reported.
+    /// True if the catalog write under way is only a periodic repeat of items that ACLs have denied
+    /// before, so that another denial need not be reported.
     pub fn is_repeating_denied(&self) -> bool {
         self.state
             .sync
@@ -214,7 +231,8 @@ impl AgentCore {
     }
 
     /// Checks that `permissions` allow a client's request. Call this immediately before passing the
-    /// request to `step`, because the permissions are stored for that call to use.
+    /// request to `step`, which uses the client's token for deregistrations from the catalog.
+    /// `step` itself checks no permissions.
     ///
     /// # Errors
     /// If a permission is missing.
@@ -246,9 +264,24 @@ impl AgentCore {
 
     /// Handles an input that arrived at `now` and returns the effects. `now` never goes back.
     pub fn step(&mut self, now: Duration, input: Input) -> Vec<Effect> {
+        self.allow_for_suspension(now, &input);
+        self.state.now = self.state.now.max(now);
+        self.on_input(input);
+        while let Some((at, timer)) = self.state.schedule.timers.pop_expired(self.state.now) {
+            self.on_timer(at, timer);
+        }
+        self.update_checks();
+        // Write to the catalog and to disk last, to include the changes of all the calls above.
+        anti_entropy::flush(&mut self.state);
+        restart_state::flush(&mut self.state);
+        self.take_effects()
+    }
+
+    /// Extends the deadlines of checks if the machine was suspended before `input` arrived.
+    fn allow_for_suspension(&mut self, now: Duration, input: &Input) {
         // The caller may report a suspension of the machine, and an overdue timer may reveal the
         // same one. So extend deadlines by the longer of the two durations, not their sum.
-        let reported_pause = if let Input::Suspended(span) = &input {
+        let reported_pause = if let Input::Suspended(span) = input {
             *span
         } else {
             Duration::ZERO
@@ -257,8 +290,9 @@ impl AgentCore {
         if !pause.is_zero() {
             run::on_suspended(&mut self.state, pause);
         }
+    }
 
-        self.state.now = self.state.now.max(now);
+    fn on_input(&mut self, input: Input) {
         match input {
             Input::Tick | Input::Suspended(_) => {}
             Input::Request(id, request) => {
@@ -278,21 +312,15 @@ impl AgentCore {
             Input::Persisted(result) => self.on_persisted(result),
             Input::NameHolder(holder) => anti_entropy::set_name_holder(&mut self.state, holder),
         }
+    }
 
-        while let Some((at, timer)) = self.state.schedule.timers.pop_expired(self.state.now) {
-            self.on_timer(at, timer);
-        }
-
-        // The two `flush` calls write to the catalog and to disk. They must come last, so that they
-        // include the changes that the calls before them make.
+    /// Does the work on checks that an input or a timer may have made necessary.
+    fn update_checks(&mut self) {
         listeners::assign_listeners(&mut self.state);
         run::start_waiting(&mut self.state);
         run::watch_for_suspend(&mut self.state);
         alias::follow(&mut self.state);
         inherit::count_results(&mut self.state);
-        anti_entropy::flush(&mut self.state);
-        restart_state::flush(&mut self.state);
-        self.take_effects()
     }
 
     /// Carries out a request to the agent, such as the registration of a service. If the request
@@ -300,8 +328,8 @@ impl AgentCore {
     /// is in the catalog and on disk.
     fn on_request(&mut self, id: RequestId, request: Request) {
         let state = &mut self.state;
-        // These two counters show afterwards whether the request has queued anything for the
-        // catalog (`touches`) or for the file of registrations (`put`).
+        // `touches` counts the changes queued for the catalog, and `put` those queued for the
+        // journal on disk. Comparing them afterwards shows what the request has changed.
         let catalog_changes_before = state.sync.touches;
         let put = state.journal.put;
         let waits_for_catalog = matches!(request, Request::SyncNow);
@@ -323,17 +351,18 @@ impl AgentCore {
 
         let mut waiting = Waiting {
             catalog_position: None,
-            journal_lines: 0,
+            saved_changes_needed: None,
         };
         let changes_catalog = state.sync.touches != catalog_changes_before;
         if waits_for_catalog || changes_catalog {
-            // The client expects to find its change in the catalog after the reply. So write to the
-            // catalog immediately, even if the last write there failed.
+            // The client expects to find its change in the catalog after the reply, so end any
+            // pause of catalog writes. If another agent has our node name, the read before the
+            // write pauses them again.
             state.sync.is_held = false;
             waiting.catalog_position = Some(state.sync.last_position);
         }
         if waits_for_disk && state.journal.put != put {
-            waiting.journal_lines = state.journal.put;
+            waiting.saved_changes_needed = Some(state.journal.put);
         }
         self.waiting.insert(id, waiting);
     }
@@ -392,10 +421,10 @@ impl AgentCore {
     fn on_persisted(&mut self, result: Result<(), String>) {
         restart_state::on_persisted(&mut self.state, result.is_ok());
         let Err(reason) = result else { return };
-        let lines_on_disk = self.state.journal.saved;
+        let saved_changes = self.state.journal.saved;
         for (id, _) in self
             .waiting
-            .remove_if(|_, waiting| waiting.journal_lines > lines_on_disk)
+            .remove_if(|_, waiting| waiting.awaits_disk(saved_changes))
         {
             let error = RequestError::NotSaved(reason.clone());
             self.state.effects.push(Effect::Reply(id, Err(error)));
@@ -409,13 +438,10 @@ impl AgentCore {
         let state = &mut self.state;
         let mut effects = state.effects.take();
         let first_unwritten = state.sync.first_unwritten();
-        let lines_on_disk = state.journal.saved;
+        let saved_changes = state.journal.saved;
         self.waiting.retain(|request, waiting| {
-            let is_in_catalog = match (waiting.catalog_position, first_unwritten) {
-                (Some(needed), Some(unwritten)) => unwritten > needed,
-                _ => true,
-            };
-            let is_done = is_in_catalog && waiting.journal_lines <= lines_on_disk;
+            let is_done =
+                !waiting.awaits_catalog(first_unwritten) && !waiting.awaits_disk(saved_changes);
             if is_done {
                 effects.push(Effect::Reply(*request, Ok(())));
             }

@@ -27,7 +27,7 @@ use crate::check::probe::{ProbeSpec, TcpProbe};
 use crate::check::{Check, PersistedCheck, Stage, run};
 use crate::effect::{Effect, Effects, Note};
 use crate::error::RequestError;
-use crate::restart_state::{Line, PersistedState, RegistrationLine};
+use crate::restart_state::{Journal, Line, PersistedState, RegistrationLine};
 use crate::service::sidecar_ports::SidecarPorts;
 use crate::service::{Service, sidecar, validate};
 use crate::settings::Scripts;
@@ -177,6 +177,7 @@ fn ready_check_in_service(
         Err(error @ RequestError::Invalid(_)) => return Err(with_check_id(error)),
         other => other,
     };
+    // `validate_status` accepts every check from a file, so this error needs no `with_check_id`.
     if validate_status(&check, origin).is_err() {
         return Err(RequestError::Invalid(
             messages::BAD_STATUS_IN_SERVICE.to_owned(),
@@ -272,6 +273,7 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     }
 
     let checks = state.checks.of_service(&id);
+    // The service's address is needed only to update its existing checks.
     let target = if checks.is_empty() {
         None
     } else {
@@ -288,7 +290,8 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
 }
 
 /// Updates a check after its service's address has changed. `spec` holds the new address. This
-/// affects only a check that has no target of its own, and therefore connects to its service.
+/// affects only an eager check, which is one that has no target of its own, and probes its
+/// service's port instead.
 fn retarget_check(state: &mut State, id: &CheckId, spec: &Arc<ProbeSpec>) {
     if let Some(check) = state.checks.get_mut(id)
         && let Run::Probe(probe) = &mut check.plan.run
@@ -318,7 +321,6 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     // The status and output that were saved for this check before the agent restarted.
     let restored = state.journal.restored.remove(&id);
     let old = state.checks.get(&id);
-    let is_new = old.is_none();
     let was_from_file = old.is_some_and(|old| old.is_declared);
     let is_from_file_again = was_from_file && origin == Origin::File;
     // Warn if this check replaces another service's check with the same id. If both come from
@@ -330,22 +332,9 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         note_replaced(&mut state.effects, &id, &old.persisted.service, &service_id);
     }
 
-    // Only a check from the API is saved to disk. After a restart, the agent finds any other check
-    // where it came from.
-    match origin {
-        Origin::Request => {
-            let line = RegistrationLine::Check(&id, &ready.persisted);
-            state.journal.put_registration(&line, is_new);
-        }
-        // A check from a configuration file replaces one that was registered through the API.
-        // Remove the old check's definition from disk.
-        Origin::File if !is_new && !was_from_file => {
-            state.journal.put(&Line::CheckGone(id.clone()));
-        }
-        Origin::File | Origin::Disk => {}
-    }
+    save_definition(&mut state.journal, &ready, origin, old);
 
-    // An eager check, which probes its service's port rapidly at first, starts over even if its
+    // An eager check, which has no target but its service's port, starts over even if its
     // definition is the same. A new registration may mean that the service has restarted.
     let is_unchanged = old.is_some_and(|old| {
         old.plan == ready.plan && old.persisted.service == service_id && !old.is_eager()
@@ -371,25 +360,53 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         replace_check(state, ready, restored.as_ref());
     }
 
-    let Some(check) = state.checks.get_mut(&id) else {
-        return;
-    };
-    check.is_declared = origin == Origin::File;
+    if let Some(check) = state.checks.get_mut(&id) {
+        check.is_declared = origin == Origin::File;
+    }
     if is_unchanged && is_from_file_again {
         // A configuration reload has declared this check again unchanged, so its status stays as it
         // is. Avoid `check_changed` here, because it would announce a change and cancel the timer
         // that delays writing the check's output to the catalog.
         state.sync.touch(Item::Check(id));
-        return;
+    } else {
+        publish_check(state, &id, origin, restored);
     }
-    if let Some(service) = state.services.get(&service_id) {
+}
+
+/// Records in the journal that a check is registered in place of `old`. Only the definition of a
+/// check from the API is saved. After a restart, the agent finds any other where it came from.
+fn save_definition(journal: &mut Journal, ready: &ReadyCheck, origin: Origin, old: Option<&Check>) {
+    let is_new = old.is_none();
+    let replaces_api_check = old.is_some_and(|old| !old.is_declared);
+    match origin {
+        Origin::Request => {
+            let line = RegistrationLine::Check(&ready.id, &ready.persisted);
+            journal.put_registration(&line, is_new);
+        }
+        Origin::File if replaces_api_check => journal.put(&Line::CheckGone(ready.id.clone())),
+        Origin::File | Origin::Disk => {}
+    }
+}
+
+/// Completes the registration of a check: gives it its service's name, saves its status unless the
+/// check came from the journal, and announces the change.
+fn publish_check(
+    state: &mut State,
+    id: &CheckId,
+    origin: Origin,
+    restored: Option<PersistedState>,
+) {
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
+    if let Some(service) = state.services.get(&check.persisted.service) {
         check.name_service(service);
     }
-    resume_ttl(state, &id, restored);
+    resume_ttl(state, id, restored);
     if origin != Origin::Disk {
-        state.journal.put_state(&id);
+        state.journal.put_state(id);
     }
-    state.check_changed(&id);
+    state.check_changed(id);
 }
 
 /// Adds a check and starts it. If it replaces a check with the same id, it takes over that check's
@@ -444,6 +461,7 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
         history: History::default(),
         flap: Flap::default(),
         is_last_chance: false,
+        // `put_check` sets this afterwards, for a check from a configuration file.
         is_declared: false,
         listener: None,
         row: Arc::new(row),
@@ -536,7 +554,7 @@ pub(crate) fn ready_check(
             messages::MISSING_CHECK_NAME.to_owned(),
         ));
     }
-    let service: ServiceId = check.service_id.as_str().into();
+    let service_id: ServiceId = check.service_id.as_str().into();
     let token = check.token.as_str().into();
     let mut definition = check.into_definition();
     if definition.check_id.is_empty() {
@@ -549,14 +567,14 @@ pub(crate) fn ready_check(
         // This check is registered on its own, not nested in a service's definition.
         within_service: false,
     };
-    let is_service_unknown = !service.is_empty() && registered.is_none();
+    let is_service_unknown = !service_id.is_empty() && registered.is_none();
     let plan = match plan_in(state, &definition, scope, origin) {
         // If the check's service is unknown, report that, even if the check would also be refused
         // because scripts are disabled. Consul tests in the same order.
         //
         // Source: Consul's behaviour, as recorded in transcripts/random/agent6.txt.
         Ok(_) | Err(RequestError::Refused(_)) if is_service_unknown => {
-            let text = messages::check_service_unknown(service.as_str());
+            let text = messages::check_service_unknown(service_id.as_str());
             return Err(RequestError::NotFound(text));
         }
         plan => plan?,
@@ -565,7 +583,7 @@ pub(crate) fn ready_check(
     let id = definition.check_id.as_str().into();
     let persisted = PersistedCheck {
         definition,
-        service,
+        service: service_id,
         token,
         ..PersistedCheck::default()
     };

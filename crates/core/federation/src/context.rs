@@ -4,6 +4,10 @@
 //! A scope is a set of data that is copied as a unit: the ACL data (`Access`), the configuration
 //! entries (`Entries`), or the keys under a prefix. A stream is the stored record of copying one
 //! scope from another datacenter. A claim announces that a datacenter was promoted to primary.
+//!
+//! Token replication has three levels: `has_all_tokens` is this server's setting, `lacks_tokens`
+//! says that it is off for the datacenter, and `has_only_some_tokens` that tokens may be missing. A
+//! secondary that `has_own_tokens` replicates no ACL data at all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -127,18 +131,20 @@ impl<'a> ServerContext<'a> {
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
-    /// Returns a warning for the operator if `primary_datacenter` names this datacenter, but has no
-    /// effect because another datacenter has since been promoted to primary.
+    /// Returns a warning for the operator if `primary_datacenter` names this datacenter, but the
+    /// servers took it for an outdated edit, and have kept the primary that was promoted last.
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
-        // It is normal for a promotion to override an older `primary_datacenter` setting. So warn
-        // only if no promotion has happened since the servers loaded the value. `configured_in` is
-        // the number of promotions at that time, and `term` is the current number.
-        let is_ignored = ownership.configured == name
-            && ownership.configured_in == self.claim()?.term
-            && !ownership.is_taking_over
-            && !self.is_primary();
+        if ownership.configured != name {
+            return None;
+        }
+        // It is normal for a promotion to override a setting that was loaded before it. So warn
+        // only if the servers loaded the setting after the latest promotion, and neither have made
+        // this datacenter the primary nor are about to.
+        let is_loaded_after_promotion = ownership.configured_in == self.claim()?.term;
+        let has_effect = self.is_primary() || ownership.is_taking_over;
+        let is_ignored = is_loaded_after_promotion && !has_effect;
         if !is_ignored {
             return None;
         }
@@ -164,6 +170,8 @@ impl<'a> ServerContext<'a> {
     /// Returns each set of data that this datacenter replicates (ACLs, configuration entries or a
     /// key prefix), with the datacenter that it comes from. The replication settings in the Raft
     /// state override this server's configuration.
+    ///
+    /// Unlike `update`, this also lists the ACL data of a secondary that manages its own tokens.
     pub fn sources(self) -> BTreeMap<CopyScope, String> {
         let mut sources = BTreeMap::new();
         if !self.is_primary() {
@@ -220,38 +228,20 @@ impl<'a> ServerContext<'a> {
     ///
     /// Pass `None` for `ownership` if the Raft state has no record of the primary yet.
     pub(crate) fn update(self, ownership: Option<Ownership>) -> OwnershipUpdate {
-        let stream = |source: &String, lacks_tokens| StreamSettings {
-            source: source.clone(),
-            lacks_tokens,
-        };
         let key_streams = self.settings.key_sources.iter().map(|(prefix, source)| {
-            let lacks_tokens = false;
-            (
-                CopyScope::Keys(prefix.clone()),
-                stream(source, lacks_tokens),
-            )
+            let stream = StreamSettings {
+                source: source.clone(),
+                lacks_tokens: false,
+            };
+            (CopyScope::Keys(prefix.clone()), stream)
         });
         let mut streams = key_streams.collect_map();
-        if let Some(Ownership {
-            primary,
-            was_primary,
-            ..
-        }) = &ownership
-            && primary != self.name()
+        if let Some(ownership) = &ownership
+            && ownership.primary != self.name()
         {
-            // A former primary may never have turned on `acl.enable_token_replication`, because a
-            // primary has nothing to replicate. It holds all tokens, though, and keeps that set
-            // complete by replicating all of them regardless of the setting.
-            let lacks_tokens = !self.settings.has_all_tokens && !was_primary;
             for scope in self.owned_scopes() {
-                let is_access = scope == CopyScope::Access;
-                // A secondary that was never set up to replicate ACLs keeps its own ACL data, but a
-                // former primary must replicate the new primary's. `has_own_tokens` is not enough,
-                // because this may be the very command that demotes this datacenter, which only
-                // `was_primary` shows yet.
-                let keeps_own_acl_data = is_access && !was_primary && self.has_own_tokens();
-                if !keeps_own_acl_data {
-                    streams.insert(scope, stream(primary, is_access && lacks_tokens));
+                if let Some(stream) = self.stream_from_primary(&scope, ownership) {
+                    streams.insert(scope, stream);
                 }
             }
         }
@@ -262,6 +252,25 @@ impl<'a> ServerContext<'a> {
             ownership,
             streams,
         }
+    }
+
+    /// Returns how this secondary replicates `scope` from the primary that `new_ownership` names,
+    /// or `None` if it keeps its own data.
+    fn stream_from_primary(
+        self,
+        scope: &CopyScope,
+        new_ownership: &Ownership,
+    ) -> Option<StreamSettings> {
+        // A former primary holds all tokens, and keeps that set complete whatever its settings say.
+        // Ask `new_ownership`, because the Raft state does not show a demotion that is under way.
+        let follows_acl_settings = *scope == CopyScope::Access && !new_ownership.was_primary;
+        if follows_acl_settings && self.has_own_tokens() {
+            return None;
+        }
+        Some(StreamSettings {
+            source: new_ownership.primary.clone(),
+            lacks_tokens: follows_acl_settings && !self.settings.has_all_tokens,
+        })
     }
 
     /// Returns the command that records which datacenter is the primary, and updates what this

@@ -128,29 +128,34 @@ fn pending_revocations<'a>(
 /// do not keep. So this function compares the anonymous ACL tokens instead. The new primary has
 /// replicated ours, whereas an unrelated cluster would have created its own.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
+    // When another datacenter becomes the primary, it takes over the ACL objects and configuration
+    // entries. KV replication does not depend on which datacenter is the primary.
+    if matches!(scope, CopyScope::Keys(_)) {
+        return false;
+    }
     let copies = view.copies();
-    let is_foreign = copies
-        .streams()
-        .get(scope)
-        .is_some_and(|stream| stream.is_foreign);
     let was_primary = copies
         .ownership()
         .is_some_and(|ownership| ownership.was_primary);
-    // When another datacenter becomes the primary, it takes over the ACL objects and configuration
-    // entries. KV replication does not depend on which datacenter is the primary.
-    let moves_with_primary = !matches!(scope, CopyScope::Keys(_));
-    // If this datacenter has ever recorded a history of writes while replicating this data
-    // (`has_learned`), an older version of Tribune cannot be why the histories share no write.
-    let looks_unrelated = is_foreign && !copies.has_learned(scope);
-    let has_same_anonymous_token = || {
-        let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
-        copies.conflict(&anonymous_token).is_none()
-    };
-    moves_with_primary && was_primary && looks_unrelated && has_same_anonymous_token()
+    let is_source_foreign = copies
+        .streams()
+        .get(scope)
+        .is_some_and(|stream| stream.is_foreign);
+    if !was_primary || !is_source_foreign {
+        return false;
+    }
+    // If this datacenter has ever recorded a history of writes while replicating this data, an
+    // older version of Tribune cannot be why the histories share no write.
+    if copies.has_learned(scope) {
+        return false;
+    }
+    // Each differing row is recorded as a conflict, so no conflict means that the tokens match.
+    let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
+    copies.conflict(&anonymous_token).is_none()
 }
 
-/// Returns true if the caller may read the first `NAMES_MAX` rows in `ids`. Those are the rows
-/// whose names appear in a message about the replication status.
+/// Returns true if the caller may read the first `NAMES_MAX` rows in `ids`. A status message names
+/// only that many rows, so `ids` must list the rows of that message, in the same order.
 pub fn may_name<'a>(permissions: &Permissions, ids: impl Iterator<Item = &'a RowId>) -> bool {
     ids.take(NAMES_MAX).all(|id| may_read(permissions, id))
 }
@@ -184,20 +189,26 @@ pub fn list(
     let mut differences = Differences::default();
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
-            let stored = view.copied_row(id).map(|stored| stored.row);
-            // `stored` is the version of the row that is in effect here. `saved` is the losing
-            // version, which the conflict record keeps: usually the source's, but ours if it was
-            // `Replaced`.
-            let saved = conflict.other.as_ref().map(|saved| &saved.row);
-            let (state, copy_row, source_row) = match conflict.kind {
-                ConflictKind::OnlyHere => ("only in the copy", stored.as_ref(), None),
-                ConflictKind::OnlyThere if stream.is_foreign => ("only in the source", None, saved),
-                ConflictKind::OnlyThere => ("deleted in the copy", None, saved),
-                ConflictKind::Differs => ("the copy keeps its version", stored.as_ref(), saved),
-                ConflictKind::Replaced if stored.is_none() => {
-                    ("deleted by the source", saved, None)
-                }
-                ConflictKind::Replaced => ("replaced by the source", saved, stored.as_ref()),
+            // The conflict record keeps the version that has lost. That is the source's, unless
+            // ours was `Replaced`.
+            let in_effect = view.copied_row(id).map(|stored| stored.row);
+            let in_effect = in_effect.as_ref();
+            let losing = conflict.other.as_ref().map(|other| &other.row);
+            let (copy_row, source_row) = match conflict.kind {
+                ConflictKind::OnlyHere => (in_effect, None),
+                ConflictKind::OnlyThere => (None, losing),
+                ConflictKind::Differs => (in_effect, losing),
+                ConflictKind::Replaced => (losing, in_effect),
+            };
+            let state = match conflict.kind {
+                ConflictKind::OnlyHere => "only in the copy",
+                // A foreign source's rows are not copied. Any other source's row is missing here
+                // because it was deleted here.
+                ConflictKind::OnlyThere if stream.is_foreign => "only in the source",
+                ConflictKind::OnlyThere => "deleted in the copy",
+                ConflictKind::Differs => "the copy keeps its version",
+                ConflictKind::Replaced if source_row.is_none() => "deleted by the source",
+                ConflictKind::Replaced => "replaced by the source",
             };
             let sides = Sides {
                 id,
@@ -293,15 +304,14 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
 /// Returns the kind (such as `key`) and the name of a row that differs between this datacenter and
 /// the one that it replicates from.
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
-    let stored = view.copied_row(id);
-    let saved = conflict.other.as_ref();
-    // An ACL object may have a different name in each of the two datacenters. Show the operator the
-    // name that it was given in this datacenter. If replication has overwritten our version
-    // (`Replaced`), that version is the one saved in the conflict record.
+    let in_effect = view.copied_row(id);
+    let losing = conflict.other.as_ref();
+    // An ACL object may have a different name in each of the two datacenters. Prefer the name in
+    // this datacenter's version, which is the losing one if replication has `Replaced` it.
     let preferred = if conflict.kind == ConflictKind::Replaced {
-        saved.or(stored.as_ref())
+        losing.or(in_effect.as_ref())
     } else {
-        stored.as_ref().or(saved)
+        in_effect.as_ref().or(losing)
     };
     name_of(id, preferred.map(|versioned| &versioned.row))
 }
@@ -358,17 +368,17 @@ fn access_content(tables: &AclTables, row: &AclRow) -> String {
     }
 }
 
-/// Puts the quoted name and description of a row, if it has any, in front of `permissions`.
-fn with_title(row: &AclRow, permissions: &str) -> String {
+/// Puts the quoted name and description of a row, if it has any, in front of `rules_text`.
+fn with_title(row: &AclRow, rules_text: &str) -> String {
     let title: Vec<_> = [&row.name, &row.description]
         .into_iter()
         .filter(|text| !text.is_empty())
         .map(|text| format!("{text:?}"))
         .collect();
     if title.is_empty() {
-        permissions.to_owned()
+        rules_text.to_owned()
     } else {
-        format!("{} with {permissions}", title.join(" "))
+        format!("{} with {rules_text}", title.join(" "))
     }
 }
 

@@ -3,9 +3,9 @@
 //! next call. The Raft state holds a `Stream` for each scope, whose *cursor* says how far the
 //! source's log has been copied. A *lineage* records which writes a datacenter has seen.
 //!
-//! Every server runs a `Follower` for each scope, to report the status. Only the leader fetches
-//! rows. The others only ask whether anything has changed, unless the leader fails to store it.
-//!
+//! Every server runs a `Follower` for each scope, to report the status. The leader cycles through
+//! `ask`, `use_changes` and `after_store`. The others only ask for the source's position, and wait
+//! for the cursor to reach it. `succeed` marks the scope as up to date, and `fail` starts over.
 //! Names with *earlier* belong to a fallback for rolling upgrades. It reads all rows, stores the
 //! differences, and compares again until none is left.
 
@@ -197,11 +197,11 @@ pub struct Follower {
     last_inputs: Option<StepInputs>,
     /// How far replication had got when the last query was sent to the source datacenter.
     queried_cursor: Option<EpochIndex>,
-    /// The position in the source datacenter's log that replication must reach to count as up to
-    /// date.
+    /// The position in the source datacenter's log that the cursor must reach to count as up to
+    /// date. It is set when the source reports changes, and cleared on success and on failure.
     target_position: Option<EpochIndex>,
     /// Set on a Raft follower that has seen pending changes, to notice if the leader fails to store
-    /// them.
+    /// them. It is cleared once replication is up to date.
     leader_wait: Option<LeaderWait>,
     /// The progress of the fallback for older versions of Tribune, or `None` during normal
     /// replication.
@@ -337,6 +337,7 @@ impl Follower {
         let revision = match self.stream(context) {
             Some(stream) => stream.revision,
             None => match &self.scope {
+                // Both are ACL data: `Access` includes the global tokens, and `Policies` does not.
                 CopyScope::Access | CopyScope::Policies => view.acl().index(),
                 CopyScope::Entries => view.entries().indexes.all,
                 CopyScope::Keys(prefix) => kv::list_index(view.kv(), prefix),
@@ -363,14 +364,25 @@ impl Follower {
             return self.await_leader(context);
         };
 
-        if let Some(cursor) = stream.cursor
-            && self.has_reached_target(cursor)
-        {
-            self.succeed(context, cursor.index);
-        } else if stream.cursor.is_none() && self.earlier.is_none() {
-            self.status.behind_since.get_or_insert(context.now);
-        }
+        self.update_status(context, stream.cursor);
+        Ok(self.query_source(context, stream))
+    }
 
+    /// Marks replication as up to date or as behind, if the stored `cursor` shows that.
+    fn update_status(&mut self, context: ServerContext<'_>, cursor: Option<EpochIndex>) {
+        match cursor {
+            Some(cursor) if self.has_reached_target(cursor) => self.succeed(context, cursor.index),
+            // Without a cursor, all rows have yet to be fetched. The fallback for older versions
+            // uses no cursor, and sets the status itself.
+            None if self.earlier.is_none() => {
+                self.status.behind_since.get_or_insert(context.now);
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the action that asks the source datacenter what has changed since the cursor.
+    fn query_source(&mut self, context: ServerContext<'_>, stream: &Stream) -> FollowStep {
         // A Raft follower needs only the source's log position, to report the status, unless the
         // leader seems stuck. To store rows, fetch the changes since the cursor, or all rows if
         // there is no cursor or the source shares no write history with us (`is_foreign`).
@@ -394,22 +406,22 @@ impl Follower {
             after: stream.cursor,
             detail,
         };
-        Ok(FollowStep::Ask(query, wait_index))
+        FollowStep::Ask(query, wait_index)
     }
 
     /// Fails if replication needs a token, and this server has none.
     fn require_token(&self, context: ServerContext<'_>) -> Result<(), CopyError> {
+        let comes_from_primary = !matches!(self.scope, CopyScope::Keys(_));
         // A former primary may have no replication token configured, so it borrows one that the new
-        // primary has named in its announcement. That token may since have been deleted.
+        // primary has named in its claim, the announcement of its promotion. That token may since
+        // have been deleted.
         let has_borrowed_token =
             context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
-        if has_borrowed_token
-            && context.token().is_anonymous()
-            && !matches!(self.scope, CopyScope::Keys(_))
-        {
+        if comes_from_primary && has_borrowed_token && context.token().is_anonymous() {
             return Err(CopyError::NoBorrowedToken);
         }
-        if self.scope == CopyScope::Access && context.token().is_anonymous() {
+        let is_acl_data = self.scope == CopyScope::Access;
+        if is_acl_data && context.token().is_anonymous() {
             return Err(CopyError::NoToken);
         }
         Ok(())
@@ -453,16 +465,7 @@ impl Follower {
         self.status.behind_since.get_or_insert(context.now);
         let position = answer.head.position;
         if answer.is_only_position {
-            // Replication counts as up to date once our Raft leader has stored everything up to the
-            // target. Keep an existing target, because under constant writes the leader might never
-            // reach one that keeps moving. Replace it only after an election or a restore in the
-            // source (a new `epoch`), which may have dropped the old position.
-            let has_comparable_target = self
-                .target_position
-                .is_some_and(|target| target.epoch == position.epoch);
-            if !has_comparable_target {
-                self.target_position = Some(position);
-            }
+            self.set_target_for_leader(position);
             self.start_leader_wait(context);
             return Ok(FollowStep::Pause(RETRY_PAUSE));
         }
@@ -471,6 +474,20 @@ impl Follower {
         let plan = CopyPlan::new(context, &self.scope, &self.status.source, answer)?;
         let commands = store_commands(context, &self.scope, plan, answer);
         Ok(FollowStep::Store(commands))
+    }
+
+    /// Sets the position up to which the Raft leader must store the source's changes.
+    ///
+    /// An existing target is kept, because under constant writes the leader might never reach one
+    /// that keeps moving. It is replaced only after an election or a restore in the source (a new
+    /// `epoch`), which may have dropped the old position.
+    fn set_target_for_leader(&mut self, position: EpochIndex) {
+        let has_comparable_target = self
+            .target_position
+            .is_some_and(|target| target.epoch == position.epoch);
+        if !has_comparable_target {
+            self.target_position = Some(position);
+        }
     }
 
     /// Returns the next action after this server has stored replicated changes, which is normally
@@ -688,7 +705,8 @@ fn interleave_revocations(
 /// written in the primary datacenter.
 fn cannot_read_secrets(context: ServerContext<'_>) -> bool {
     let row = context.view.acl().token(&context.token().expose().into());
-    !context.lacks_tokens()
+    let replicates_tokens = !context.lacks_tokens();
+    replicates_tokens
         && row
             .is_some_and(|row| !allows_in(context, context.primary(), row, Resource::Acl.write("")))
 }

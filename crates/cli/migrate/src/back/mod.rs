@@ -1,7 +1,8 @@
 //! `migrate back` moves a datacenter from Tribune's servers back to Consul's. This file has the
-//! command, its `-prepare` and `-undo` steps, and the journal, which is the file that saves its
-//! progress. The move itself is in `driver`. A `report` is Tribune's answer about its mode (whether
-//! it accepts writes) and about the Consul servers in its gossip pool.
+//! command, its `-prepare` and `-undo` steps, and the journal, the file that saves its `Progress`.
+//! The move itself is in `driver`: it pauses Tribune's writes (`Pausing`), restores the data into
+//! Consul (`Copied`), joins Consul's servers to the gossip pool (`Joined`), and verifies that the
+//! agents reach them. A `report` gives Tribune's mode, and the Consul servers in its pool.
 //!
 //! Agents use any Consul server in their pool, so the returning servers start empty and apart from
 //! it, and join only once they have Tribune's data. To keep them apart, they gossip on a port that
@@ -120,7 +121,8 @@ struct Journal {
     temporary_key: Option<String>,
     gossip_port: u16,
     /// The wall-clock time at which the agents were told that the original Consul servers had
-    /// stopped. These are the servers that Tribune replaced.
+    /// stopped. Agents accept a new gossip port for those servers only after a delay, which the
+    /// move counts from this time.
     stopped_ms: u64,
     /// The ACL bootstrap token of the new Consul cluster, if this command has bootstrapped its ACL
     /// system.
@@ -185,15 +187,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 console.line("Consul's servers serve the datacenter. There is nothing to do.");
                 Ok(())
             }
-            // An earlier `-undo` may have been interrupted in its last step, the wait until
-            // Consul's agents can see one of Tribune's servers. Repeat that wait.
             None if report.mode == Mode::Serving && flags.bool("undo") => {
-                tribune
-                    .believable_report(|report| report.has_leader)
-                    .await?;
-                tribune.await_offer().await?;
-                console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
-                Ok(())
+                confirm_undone(console, &tribune).await
             }
             // Something else has paused Tribune, such as a migration from another directory.
             None if report.mode != Mode::Serving => Err(Failure::text(not_serving(&report))),
@@ -202,6 +197,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             )),
         }
     })
+}
+
+/// Handles `-undo` when there is no journal and Tribune serves. An earlier `-undo` may have been
+/// interrupted in its last step, so this repeats that step: the wait until one of Tribune's servers
+/// is offered to Consul's client agents.
+async fn confirm_undone(console: &mut Console, tribune: &Tribune) -> Result<(), Failure> {
+    tribune
+        .believable_report(|report| report.has_leader)
+        .await?;
+    tribune.await_offer().await?;
+    console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
+    Ok(())
 }
 
 /// Why the migration from Tribune back to Consul stopped before it was complete.
@@ -277,9 +284,9 @@ pub(crate) async fn forget_if_joined(
 
 /// Asks a Tribune server for its mode, and for the servers in its gossip pool.
 ///
-/// Once the data has been copied to Consul, only a server with a leader is believed that Tribune is
-/// in charge. An outdated answer could make us overwrite Consul's newer data. If `tribune` has
-/// retries enabled, this waits for a leader before it fails.
+/// A server without a leader may wrongly report that Tribune is still in charge, which could make
+/// us overwrite Consul's newer data. So once the data has been copied to Consul, such a report is
+/// rejected. If `tribune` has retries enabled, this waits for a leader before it fails.
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
     tribune
         .believable_report(|report| decision::can_believe(report, progress))
@@ -418,7 +425,7 @@ async fn prepare(
 }
 
 /// Has Tribune announce by gossip that the old Consul servers have stopped, so that the agents stop
-/// calling them. Returns the wall-clock time from which the wait for the new gossip port counts.
+/// calling them. Returns the wall-clock time of the announcement, for `Journal::stopped_ms`.
 async fn announce_old_servers_stopped(
     directory: &Directory,
     tribune: &Tribune,
@@ -537,32 +544,12 @@ async fn undo(
     tribune: &Tribune,
     consul: &Client,
 ) -> Result<(), Failure> {
-    // If `migrate back` has made Tribune refuse writes, only a Tribune leader can enable them
-    // again. So make sure that there is a leader before stopping Consul's servers.
-    let needs_leader = journal.progress != Progress::Prepared;
-    let report = tribune
-        .believable_report(|report| report.has_leader || !needs_leader)
-        .await?;
-    if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
-        return Err(Failure::text(Halt::NotServing.to_string()));
-    }
-    // A withdrawn cluster is hidden from Consul's agents, so they might end up using a second
-    // Tribune cluster in the pool. In the other modes, they are still using this one.
-    if report.mode == Mode::Withdrawn {
-        tribune.refuse_other_clusters().await?;
-    }
-
-    // Consul's servers may have accepted writes if they have joined the gossip pool. If they do not
-    // answer, look for them in Tribune's member list.
-    let contact = match fresh::is_apart(consul, &report).await {
-        Ok(true) => Contact::Apart,
-        Ok(false) => Contact::Joined,
-        Err(_) => contact_in_pool(&report, &journal.servers),
-    };
+    let report = report_before_undo(tribune, journal.progress).await?;
+    let contact = observe_contact(consul, &report, &journal.servers).await;
     check_undo(flags, report.mode, contact, journal.progress)?;
-    // If Consul's servers may have been in the gossip pool again, their saved stop time is too
-    // early. Delete it, so that the next `migrate back` waits in full until agents accept a new
-    // gossip port.
+    // If Consul's servers may have been in the gossip pool again, the stop time that `migrate run`
+    // has saved is too early. Delete it, so that the next `migrate back` waits the full delay after
+    // which agents accept a new gossip port.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
@@ -571,18 +558,13 @@ async fn undo(
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
-    // Without saved Raft ids, Consul's servers were never checked, and `journal.servers` may be
-    // incomplete. Search for running ones, so that all of them are stopped.
-    if journal.server_ids.is_empty() {
-        let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
-        journal.servers.extend(found);
-    }
-    let watched = not_in_pool(&journal.servers, &report);
+    add_unchecked_servers(&mut journal, consul, directory, &report).await?;
+    let unseen_servers = not_in_pool(&journal.servers, &report);
     // Also stop unknown Consul servers in the pool, or agents could use them instead of Tribune's.
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
 
-    let mut stops = stop_consul_servers(console, flags, tribune, &journal, &watched).await?;
+    let mut stops = stop_consul_servers(console, flags, tribune, &journal, &unseen_servers).await?;
 
     let stopped = journal.servers.keys().chain(flags.list("stopped"));
     tribune
@@ -593,6 +575,51 @@ async fn undo(
     stops.finish(console).await;
     crate::interruptible(tribune.await_offer()).await?;
     console.line("Tribune's servers serve the datacenter. Keep all of Consul's servers stopped.");
+    Ok(())
+}
+
+/// Returns Tribune's report, or fails if Tribune is in no state to take the datacenter back.
+async fn report_before_undo(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
+    // If `migrate back` has made Tribune refuse writes, only a Tribune leader can enable them
+    // again. So make sure that there is a leader before stopping Consul's servers.
+    let needs_leader = progress != Progress::Prepared;
+    let report = tribune
+        .believable_report(|report| report.has_leader || !needs_leader)
+        .await?;
+    if report.mode != Mode::Serving && progress == Progress::Prepared {
+        return Err(Failure::text(Halt::NotServing.to_string()));
+    }
+    // A withdrawn cluster is hidden from Consul's agents, so they might end up using a second
+    // Tribune cluster in the pool. In the other modes, they are still using this one.
+    if report.mode == Mode::Withdrawn {
+        tribune.refuse_other_clusters().await?;
+    }
+    Ok(report)
+}
+
+/// Finds out whether Consul's new servers have joined the gossip pool, where they may have accepted
+/// writes. If they do not answer, looks for them in Tribune's member list.
+async fn observe_contact(consul: &Client, report: &ModeReport, new_servers: &Servers) -> Contact {
+    match fresh::is_apart(consul, report).await {
+        Ok(true) => Contact::Apart,
+        Ok(false) => Contact::Joined,
+        Err(_) => contact_in_pool(report, new_servers),
+    }
+}
+
+/// Searches for running Consul servers and adds them to the journal, so that an undo stops them
+/// all. Does nothing if the move has already checked the servers, and so has listed them itself.
+async fn add_unchecked_servers(
+    journal: &mut Journal,
+    consul: &Client,
+    directory: &Directory,
+    report: &ModeReport,
+) -> Result<(), Failure> {
+    let were_servers_checked = !journal.server_ids.is_empty();
+    if !were_servers_checked {
+        let found = fresh::find(consul, directory, report, journal.gossip_port).await?;
+        journal.servers.extend(found);
+    }
     Ok(())
 }
 
@@ -612,14 +639,14 @@ fn not_in_pool(servers: &Servers, report: &ModeReport) -> Servers {
 /// Stops the Consul servers in `journal.servers`, by the `-stop-command` or by asking the operator,
 /// and waits until none runs. Returns the stop commands, some of which may still be running.
 ///
-/// A server in `watched` counts as having joined the gossip pool even if it is listed as failed,
-/// because it may have joined and stopped between two checks.
+/// `unseen_servers` are those that the gossip pool did not list when the undo began. If one of them
+/// appears there, even as failed, it has joined meanwhile, and may have accepted writes.
 async fn stop_consul_servers(
     console: &mut Console,
     flags: &Parsed,
     tribune: &Tribune,
     journal: &Journal,
-    watched: &Servers,
+    unseen_servers: &Servers,
 ) -> Result<Requests, Failure> {
     console.line(if journal.servers.is_empty() {
         "Found no running Consul server. If you have started any, stop them yourself."
@@ -638,7 +665,7 @@ async fn stop_consul_servers(
             // Until it has stopped, a Consul server could still join the gossip pool and accept
             // writes, which the undo would lose.
             let report = self::report(tribune, journal.progress).await?;
-            let contact = contact_in_pool(&report, watched);
+            let contact = contact_in_pool(&report, unseen_servers);
             check_undo(flags, report.mode, contact, journal.progress)?;
             let Some(names) = still_running else {
                 return Ok(());

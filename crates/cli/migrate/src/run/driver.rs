@@ -33,21 +33,22 @@ pub(super) struct Driver<'a> {
     journal: Journal,
     tribune: &'a Tribune,
     /// The connection to Consul's leader.
-    leader: Leader,
+    leader_connection: Leader,
     /// Stops Consul's servers, by running the operator's command or by asking the operator.
-    stops: Requests,
+    stop_requests: Requests,
     /// The servers that the operator has declared as stopped, with the flag `-stopped`.
-    switched_off: Vec<String>,
-    /// True if the snapshot saved from Consul may be assumed to contain every acknowledged write.
-    /// Either this process has verified that, or the operator has passed `-trust-snapshot`.
-    trusts_snapshot: bool,
+    declared_stopped: Vec<String>,
+    /// True if Consul is known not to have run since its snapshot was verified: either this process
+    /// did the verifying, or the operator has passed `-trust-snapshot`. It is not saved, because
+    /// someone could start Consul and write to it between two runs.
+    is_snapshot_trusted: bool,
     /// How long one step of the migration, such as stopping a server, may be retried before the
     /// command fails.
     time_max: Duration,
     /// The Consul servers whose stop has already been announced to the agents.
-    announced: BTreeSet<String>,
-    /// Why the last request to Consul's leader failed.
-    last_error: Option<String>,
+    announced_stops: BTreeSet<String>,
+    /// Why the last request to Consul's leader failed. Each observation of the leader replaces it.
+    leader_error: Option<String>,
 }
 
 impl<'a> Driver<'a> {
@@ -58,8 +59,8 @@ impl<'a> Driver<'a> {
         tribune: &'a Tribune,
         routes: Routes,
     ) -> Result<Driver<'a>, Failure> {
-        let stops = Requests::new(flags.given("stop-command"), "stop");
-        let last_leader = journal
+        let stop_requests = Requests::new(flags.given("stop-command"), "stop");
+        let recorded_leader = journal
             .progress
             .lead
             .as_ref()
@@ -68,19 +69,19 @@ impl<'a> Driver<'a> {
             directory,
             journal,
             tribune,
-            leader: Leader::new(routes, last_leader),
-            time_max: crate::timeout(flags, stops.is_manual())?,
-            stops,
-            switched_off: flags.list("stopped").to_vec(),
-            trusts_snapshot: flags.bool("trust-snapshot"),
-            announced: BTreeSet::new(),
-            last_error: None,
+            leader_connection: Leader::new(routes, recorded_leader),
+            time_max: crate::timeout(flags, stop_requests.is_manual())?,
+            stop_requests,
+            declared_stopped: flags.list("stopped").to_vec(),
+            is_snapshot_trusted: flags.bool("trust-snapshot"),
+            announced_stops: BTreeSet::new(),
+            leader_error: None,
         })
     }
 
     pub async fn run(mut self, console: &mut Console) -> Result<(), Failure> {
         if let Err(failure) = interruptible(self.step_until_done(console)).await {
-            self.stops.cancel();
+            self.stop_requests.cancel();
             return Err(Failure::multiline(format!(
                 "{}.\nThe move is not complete. Run this command again to continue it, or add \
                  -undo to return to Consul",
@@ -91,9 +92,11 @@ impl<'a> Driver<'a> {
             "The gap was {}.",
             seconds(since(self.journal.quorum_ms))
         ));
+        // Switching to Tribune has announced the stop of Consul's servers. A later `migrate back`
+        // needs the time of that announcement.
         self.journal.stopped_ms = Some(wall_ms());
         self.set_stage(Stage::Complete)?;
-        self.stops.finish(console).await;
+        self.stop_requests.finish(console).await;
         let snapshot = self.directory.path(SNAPSHOT);
         console.line(&format!(
             "Consul's last data, with its secrets: {}",
@@ -129,8 +132,8 @@ impl<'a> Driver<'a> {
                 is_step_printed = true;
             }
 
-            self.stops.poll(console);
-            self.stops
+            self.stop_requests.poll(console);
+            self.stop_requests
                 .forget_ended(|name| facts.servers.get(name) == Some(&Liveness::Stopped));
             let is_last = matches!(step, Step::Serve | Step::Done);
             self.take_step(console, step, &facts).await?;
@@ -147,30 +150,35 @@ impl<'a> Driver<'a> {
         let mut facts = Facts {
             is_serving: report.mode == Mode::Serving,
             restored_index: report.restored_backup_index,
-            servers: servers::probe(&self.journal.servers, &self.switched_off).await,
-            is_snapshot_trusted: self.trusts_snapshot,
+            servers: servers::probe(&self.journal.servers, &self.declared_stopped).await,
+            is_snapshot_trusted: self.is_snapshot_trusted,
             has_tribune_leader: report.has_leader,
             ..Facts::default()
         };
         let running = facts.with(Liveness::Running);
-        let stopped = facts.with(Liveness::Stopped);
-        // Forget a server that is no longer known to be stopped, so that its next stop is announced
-        // to the agents again.
-        self.announced.retain(|name| stopped.contains(name));
-        facts.lingering.extend(
-            stopped
-                .into_iter()
-                .filter(|name| !self.announced.contains(name)),
-        );
+        facts.lingering = self.unannounced_stops(facts.with(Liveness::Stopped));
         if !running.is_empty() {
-            let state = self.leader.state(&self.journal.servers, &running).await;
-            self.last_error = state
+            let state = self
+                .leader_connection
+                .state(&self.journal.servers, &running)
+                .await;
+            self.leader_error = state
                 .as_ref()
                 .err()
                 .and_then(|failure| failure.text.clone());
             facts.raft = state.ok();
         }
         Ok(facts)
+    }
+
+    /// Returns those of the `stopped` servers whose stop has not been announced, so that agents may
+    /// still send requests to them.
+    fn unannounced_stops(&mut self, mut stopped: Vec<String>) -> Vec<String> {
+        // Forget a server that is no longer known to be stopped, so that its next stop is announced
+        // to the agents again.
+        self.announced_stops.retain(|name| stopped.contains(name));
+        stopped.retain(|name| !self.announced_stops.contains(name));
+        stopped
     }
 
     async fn take_step(
@@ -186,13 +194,13 @@ impl<'a> Driver<'a> {
                 // still in charge, so keep Tribune withdrawn.
                 self.tribune.set(Mode::Withdrawn, names.clone()).await?;
                 sleep(GOSSIP_TIME).await;
-                self.announced.extend(names);
+                self.announced_stops.extend(names);
                 Ok(())
             }
             Step::RecordLead(lead) => self.record_leader(lead).await,
             Step::StopFollowers(names) => {
-                // Writes fail once Consul loses its quorum. Note when it last had one, so that the
-                // length of the outage can be reported.
+                // The reported gap counts from when Consul last had a quorum. This updates that
+                // time in memory, and the next save of the journal includes it.
                 let has_quorum = facts.raft.as_ref().is_some_and(|raft| raft.is_leader);
                 if has_quorum {
                     self.journal.quorum_ms = wall_ms();
@@ -203,7 +211,7 @@ impl<'a> Driver<'a> {
                 // An earlier step has stopped Consul's followers. Without a quorum, the remaining
                 // server can answer only stale reads.
                 let is_stale = true;
-                let archive = consul::snapshot(self.leader.client()?, is_stale).await?;
+                let archive = consul::snapshot(self.leader_connection.client()?, is_stale).await?;
                 self.directory.write(SNAPSHOT, &archive)?;
                 self.set_saved(Some(saved))
             }
@@ -219,7 +227,8 @@ impl<'a> Driver<'a> {
                 self.set_stage(Stage::Switching)?;
                 // Tribune refuses to serve while a Consul server seems to run. Name the `-stopped`
                 // servers too: if they failed before the migration, `facts` lacks them.
-                let stopped = [facts.with(Liveness::Stopped), self.switched_off.clone()].concat();
+                let stopped =
+                    [facts.with(Liveness::Stopped), self.declared_stopped.clone()].concat();
                 self.tribune.set(Mode::Serving, stopped).await.map(drop)
             }
             Step::Done | Step::Wait(_) => Ok(()),
@@ -230,7 +239,7 @@ impl<'a> Driver<'a> {
     fn stop(&mut self, console: &mut Console, names: &[String]) -> Result<(), Failure> {
         for (name, address) in &self.journal.servers {
             if names.contains(name) {
-                self.stops.ask(console, name, *address)?;
+                self.stop_requests.ask(console, name, *address)?;
             }
         }
         Ok(())
@@ -240,15 +249,16 @@ impl<'a> Driver<'a> {
     /// taken.
     ///
     /// A newly elected leader does not know yet which entries are committed. So this function first
-    /// makes a consistent read, which the leader answers only once it knows.
+    /// makes a consistent read, which the leader answers only once it knows. If that read fails,
+    /// nothing is recorded, and the move goes on with a new observation.
     async fn record_leader(&mut self, lead: Lead) -> Result<(), Failure> {
-        if let Err(error) = consul::confirm_leader(self.leader.client()?).await {
-            self.last_error = Some(error.to_string());
+        if let Err(error) = consul::confirm_leader(self.leader_connection.client()?).await {
+            self.leader_error = Some(error.to_string());
             return Ok(());
         }
         // Consul refuses a snapshot if its last log entry changes the Raft membership. Append a
         // harmless entry while Consul still has its quorum.
-        consul::allow_snapshot(self.leader.client()?).await;
+        consul::allow_snapshot(self.leader_connection.client()?).await;
         self.journal.progress.lead = Some(lead);
         self.journal.quorum_ms = wall_ms();
         self.directory.store(JOURNAL, &self.journal)
@@ -273,9 +283,8 @@ impl<'a> Driver<'a> {
 
     /// Records that the snapshot saved from Consul has every write that Consul has acknowledged.
     ///
-    /// Tribune may take over only if both `is_verified` and `trusts_snapshot` are set. The latter
-    /// is deliberately not saved, because someone could start Consul and write to it between two
-    /// runs.
+    /// Tribune may take over only if both flags are set. `is_verified` survives a restart of this
+    /// command, but `is_snapshot_trusted` then needs `-trust-snapshot`.
     fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
         let saved = self.journal.progress.saved.clone();
         if let Some(saved) = saved.filter(|saved| !saved.is_verified) {
@@ -284,7 +293,7 @@ impl<'a> Driver<'a> {
                 ..saved
             }))?;
         }
-        self.trusts_snapshot = true;
+        self.is_snapshot_trusted = true;
         Ok(())
     }
 
@@ -309,7 +318,7 @@ impl<'a> Driver<'a> {
         Some(match step {
             Step::StopSpare(name) => format!("Stopping the spare server {name}"),
             Step::Announce(names) => format!("Waiting until agents drop {}", listed(names)),
-            Step::RecordLead(_) if self.stops.is_manual() => format!(
+            Step::RecordLead(_) if self.stop_requests.is_manual() => format!(
                 "Get ready: writes fail from the next stop until you have stopped {leader} too"
             ),
             Step::StopFollowers(names) => {
@@ -335,7 +344,7 @@ impl<'a> Driver<'a> {
 
     /// Explains to the operator why `step` has not finished.
     fn why_unfinished(&self, step: &Step) -> String {
-        let cause = match &self.last_error {
+        let cause = match &self.leader_error {
             Some(error) => format!(". {error}"),
             None => String::new(),
         };

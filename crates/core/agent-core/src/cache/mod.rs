@@ -1,13 +1,13 @@
 //! The copies of cluster data that a client agent can serve without asking a server, and the rules
 //! for who may read them and how old they may be.
 //!
-//! A *view*, or *local copy*, is some data that a server keeps up to date. A *keeper* is
-//! another client agent that stores services for use while no server is reachable.
+//! A *view* is a local copy of some data; `Found` is its content at one moment. It has an `age`
+//! only while no server streams changes to it. A *keeper* is another client agent that stores
+//! services for use while no server is reachable.
 //!
 //! [`ClientRead`] chooses between a view, a server, a keeper and the last answer to the same query.
-//! [`DnsMemory`] does so for DNS, which cannot wait. Both only return steps: the calling code does
-//! the I/O, and builds the answers.
-//! Invariant: no view, and no list from a keeper, answers once it is older than `age_max`.
+//! [`DnsMemory`] does so for DNS, which cannot wait. Both only return steps, and do no I/O.
+//! Invariant: no view, and no list from a keeper, answers once its age exceeds `age_max`.
 
 mod answers;
 mod context;
@@ -44,12 +44,20 @@ pub struct ClientCache {
     pub age_max: Duration,
 }
 
+/// Selects the cached services that one caller may see.
+struct ServiceFilter {
+    /// If set, only the views that this token may read are used. Otherwise, all views are.
+    only_token: Option<TokenId>,
+    /// The permissions with which the agent filters the instances in those views.
+    permissions: Permissions,
+}
+
 impl ClientCache {
     /// Called when a server has denied a read. Removes the cached answer for `key`, the encoded
     /// query.
     ///
     /// If the server does not know the token at all, this also drops the token's cached
-    /// permissions, and stops serving it any data that the agent mirrors from the servers.
+    /// permissions, and stops serving it any of the agent's views.
     pub fn deny(&mut self, key: &Bytes, caller: &Caller, denial: &Denial) {
         self.answers.forget(key);
         if denial.is_unknown_token() {
@@ -59,8 +67,7 @@ impl ClientCache {
     }
 
     /// Called when a server has refused a caller's token. Drops the token's cached permissions, and
-    /// its access to the agent's local copy of the data that `topic` selects. If `topic` is `None`,
-    /// the token loses access to all local copies.
+    /// its access to the view of `topic`, or to all views if `topic` is `None`.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
         self.permissions.forget(caller);
         self.views.revoke(topic, caller);
@@ -81,19 +88,18 @@ impl ClientCache {
     }
 
     /// True if an answer to the query `key` is cached, but was not computed from `found`, the
-    /// current state of the agent's local copy of the data.
+    /// current content of the query's view.
     ///
-    /// Such an answer must be refreshed, because it is the fallback in an outage if the local copy
-    /// is dropped, for example for growing too large.
+    /// Such an answer must be refreshed, because it is the fallback in an outage if the view is
+    /// dropped, for example for growing too large.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
         self.answers
             .find(key)
             .is_some_and(|answer| answer.version != Some(found.version))
     }
 
-    /// Replaces the cached answer to the query `key` with the encoded answer `rows`. `found` is the
-    /// agent's local copy of the data from which `rows` was computed, and supplies the answer's
-    /// age.
+    /// Replaces the cached answer to the query `key` with the encoded answer `rows`, which was
+    /// computed from the view `found`.
     ///
     /// An answer is stored together with the caller's permissions, so that it can be withheld if
     /// those change. If the permissions are unknown, or `rows` is `None`, the old answer is just
@@ -110,10 +116,10 @@ impl ClientCache {
         let (Some(rows), Some(permissions)) = (rows, permissions) else {
             return self.answers.forget(&key);
         };
+        // The answer starts out as old as its view, and ages further from now on. A view without an
+        // `age` gets every change from a server, and so is current.
         let confirmed = Confirmation {
             at: context.now,
-            // `found.age` says how stale the agent's local copy may be. It is `None` while a server
-            // sends the agent every change, in which case the copy is current.
             age: found.age.unwrap_or_default(),
         };
         let version = Some(found.version);
@@ -139,27 +145,16 @@ impl ClientCache {
         context: &CacheContext,
         caller: &Caller,
     ) -> impl FnOnce() -> Vec<KnownService> + use<> {
-        // The agent computes permissions with its own default ACL policy, which may be more lenient
-        // than that of the servers. So it may filter all cached services by the caller's
-        // permissions only if that policy is `deny`.
-        let last_permissions = self.permissions.last(context, caller);
-        let permissions = if self.permissions.denies_by_default() {
-            last_permissions
-        } else {
-            None
-        };
-        let (permissions, only_token) = match permissions {
-            Some(permissions) => (permissions, None),
-            // Use only the services that a server has already filtered for the caller's token.
-            // They need no further filtering.
-            None => (Permissions::All, Some(caller.digest())),
-        };
+        let ServiceFilter {
+            only_token,
+            permissions,
+        } = self.service_filter(context, caller);
         let mut views = self
             .views
             .services(context.now, context.wall_ms, only_token.as_ref());
 
-        // A service has no `age` while a server streams its changes. It is then as fresh as the
-        // last message from a server.
+        // The list states an age for each service. A view that a server is streaming to has none of
+        // its own, and is as fresh as the last message from a server.
         let server_age = context.heard.age(context.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(server_age)));
 
@@ -177,8 +172,25 @@ impl ClientCache {
         }
     }
 
-    /// Returns the agent's local copy of the data that `topic` selects, if the token may read it
-    /// and it is not too old.
+    /// Decides who filters the list of cached services for `caller`: this agent, or the servers.
+    fn service_filter(&mut self, context: &CacheContext, caller: &Caller) -> ServiceFilter {
+        // The agent computes permissions with its own default ACL policy, which may be more lenient
+        // than that of the servers. So it may filter all cached services by the caller's
+        // permissions only if that policy is `deny`.
+        match self.permissions.last(context, caller) {
+            Some(permissions) if self.permissions.denies_by_default() => ServiceFilter {
+                only_token: None,
+                permissions,
+            },
+            // Use only the views that a server has already filtered for the caller's token.
+            _ => ServiceFilter {
+                only_token: Some(caller.digest()),
+                permissions: Permissions::All,
+            },
+        }
+    }
+
+    /// Returns the view of `topic`, if the token may read it and it is not too old.
     fn view(
         &mut self,
         context: &CacheContext,
@@ -188,16 +200,16 @@ impl ClientCache {
         let found = self
             .views
             .find(context.now, context.wall_ms, topic, token)?;
-        // With `acl.down_policy = "deny"`, the TTL of ACL permissions limits the data's age as well
-        // as `max_stale`, because those permissions have filtered the data. Data without an `age`
-        // is current.
-        if found.age.is_some_and(|age| !self.may_answer(age)) {
+        let is_too_old = found.age.is_some_and(|age| !self.may_answer(age));
+        if is_too_old {
             return None;
         }
         Some(found)
     }
 
-    /// True if both `max_stale` and `acl.down_policy` allow serving data of this age.
+    /// True if cached data of this age may be served. `max_stale` is one limit. With
+    /// `acl.down_policy = "deny"`, the TTL of ACL permissions is another, because the permissions
+    /// that filtered the data are as old as the data.
     fn may_answer(&self, age: Duration) -> bool {
         age <= self.age_max && self.permissions.outlast(age)
     }

@@ -141,7 +141,7 @@ pub struct ClientRead<'a> {
     /// of failing.
     is_server_pending: bool,
     /// The caller's ACL permissions, with which the agent filters a keeper's list of instances.
-    /// They are held from the request in `ask_keepers` until `use_newest` receives the list.
+    /// `ask_keepers` sets them. `use_newest` takes them, and ignores them if no list has arrived.
     keeper_permissions: Option<Permissions>,
     /// The cached previous answer to this query, which is the fallback when no server responds. It
     /// may be served only after the caller's current permissions have been checked, so it is kept
@@ -192,20 +192,18 @@ impl<'a> ClientRead<'a> {
             };
         };
         let start = *self.waits_from.get_or_insert(content.position);
-        // If the view has been replaced by a new one, the query must return, because its index
-        // cannot be compared with the new view's. The `scope` identifies the cluster and the ACL
-        // permissions with which the data was read.
-        let is_replaced =
-            start.scope != content.position.scope || start.index > content.position.index;
-        // Compare the client's index with `content.index`, which a response would carry.
-        // `content.position.index` only says how far the agent has followed the stream of changes.
-        let has_changed = content.index.index > index;
+        // If the view has been replaced, the query must return, because its index cannot be
+        // compared with the new view's.
+        let is_replaced = is_view_replaced(start, content.position);
+        let response_index = content.index.index;
+        let has_changed = response_index > index;
         let view_can_answer = has_changed && self.mode.accepts_copy;
         if is_replaced || view_can_answer {
             WaitStep::Done
         } else if has_changed || !is_followed {
             // A server must take over the blocking query: either the data has changed and the
-            // client accepts no cached answer, or the view receives no updates to wait for.
+            // client accepts no cached answer, or the view has no stream of changes to wait on. A
+            // stream that is merely interrupted by an outage still counts as followed.
             WaitStep::OnServer
         } else {
             WaitStep::OnView(topic.clone())
@@ -265,9 +263,9 @@ impl<'a> ClientRead<'a> {
         let Some((topic, _)) = &self.view_key else {
             return;
         };
-        // Mirroring a query's data on the agent pays off only if the query recurs. Reads of KV
-        // keys, and of services without instances, are often one-offs. So mirror their data only
-        // for a blocking query, or once the same read has been seen before.
+        // A view pays off only if the query recurs. Reads of KV keys, and of services without
+        // instances, are often one-offs. So they get a view only for a blocking query, or once the
+        // same read has been seen before.
         let is_commonly_repeated = match body {
             Body::Catalog(CatalogBody::Instances(rows)) => !rows.is_empty(),
             Body::Catalog(CatalogBody::InstanceStatuses(rows)) => !rows.is_empty(),
@@ -291,32 +289,18 @@ impl<'a> ClientRead<'a> {
     ) -> Option<ReadStep> {
         let (topic, token) = self.view_key.as_ref()?;
         let found = cache.view(context, topic, token)?;
-        let gets_live_changes = found.age.is_none();
-        // `content.at` is the Raft log index up to which the agent's cached data is current.
-        // `shown_at` is the highest index whose data any client of this agent may have seen. If the
-        // cached data is older, serving it could make a client see time go backwards.
-        let is_older_than_seen = found.content.at.0 < context.shown_at;
-        let is_behind = !gets_live_changes || is_older_than_seen;
         // The age to report with the answer, or `None` if the data is current.
         let age = match input {
-            ReadInput::Start => {
-                let is_server_silent = context.heard.at + SILENCE_MAX < context.now;
-                if !is_behind && !is_server_silent {
-                    return Some(ReadStep::FromView(found, None));
-                }
-                let query = FeedQuery {
-                    topics: vec![topic.clone()],
-                    after: Some(found.content.position),
-                    is_for_view: true,
-                };
-                return Some(ReadStep::ConfirmView(query, context.stale_wait()));
-            }
+            ReadInput::Start => return Some(answer_or_confirm(context, topic, found)),
             ReadInput::ViewConfirmed => None,
+            // No server has confirmed the view. The read accepts stale data, so it gets the view
+            // anyway, together with its age.
             _ => Some(found.age.unwrap_or(context.heard.age(context.now))),
         };
         if age.is_some_and(|age| !cache.may_answer(age)) {
             return None;
         }
+        // The view needed confirming. If it lacks a stream of changes, ask for one.
         if !found.is_followed {
             cache.views.want(context.now, topic.clone(), self.caller);
         }
@@ -340,9 +324,10 @@ impl<'a> ClientRead<'a> {
         let last_permissions = cache.permissions.last(context, self.caller)?;
         let permissions = self.keeper_permissions.insert(last_permissions);
         // The keepers' lists are unfiltered, so this agent must remove the instances that the
-        // caller may not see. It cannot if the servers use ACLs but it has them disabled, which is
-        // what `Permissions::All` stands for.
-        let can_filter = !access.is_checked || *permissions != Permissions::All;
+        // caller may not see. It cannot if the servers use ACLs but it has them disabled.
+        let servers_use_acls = access.is_checked;
+        let agent_uses_acls = *permissions != Permissions::All;
+        let can_filter = agent_uses_acls || !servers_use_acls;
         let may_ask = can_filter && context.wall_ms < access.until_ms;
         if !may_ask {
             return None;
@@ -368,10 +353,9 @@ impl<'a> ClientRead<'a> {
         if let (Some(list), Some(permissions)) = (list, permissions) {
             let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
             let listed_at = context.now.saturating_sub(age);
-            // `may_answer` applies the operator's limits, such as `max_stale`. `has_expired`
-            // rejects a keeper's list that was already long out of date when this agent last heard
-            // from a server.
-            let is_usable = cache.may_answer(age) && !context.has_expired(listed_at);
+            let is_within_configured_limits = cache.may_answer(age);
+            let was_outdated_before_outage = context.has_expired(listed_at);
+            let is_usable = is_within_configured_limits && !was_outdated_before_outage;
             let is_newer = last_age.is_none_or(|last_age| age < last_age);
             if is_usable && is_newer {
                 return ReadStep::FromKeeper(list, permissions, age);
@@ -416,4 +400,40 @@ impl<'a> ClientRead<'a> {
             ReadStep::Refuse(refusal)
         }
     }
+}
+
+/// Returns the first step of a read that has a view: answer from the view if it is known to be
+/// current, and otherwise ask a server for the changes that it may have missed.
+fn answer_or_confirm(context: &CacheContext, topic: &FeedTopic, found: Found) -> ReadStep {
+    if is_known_current(context, &found) {
+        return ReadStep::FromView(found, None);
+    }
+    let query = FeedQuery {
+        topics: vec![topic.clone()],
+        after: Some(found.content.position),
+        is_for_view: true,
+    };
+    ReadStep::ConfirmView(query, context.stale_wait())
+}
+
+/// True if a view may be served as current data, without asking a server.
+fn is_known_current(context: &CacheContext, found: &Found) -> bool {
+    let gets_live_changes = found.age.is_none();
+
+    // If a client of this agent may have seen data from a later Raft log entry than the view has,
+    // serving the view could make that client see time go backwards.
+    let view_log_index = found.content.at.0;
+    let shown_log_index = context.shown_at;
+    let is_older_than_shown = view_log_index < shown_log_index;
+
+    let last_message_time = context.heard.at;
+    let is_server_silent = last_message_time + SILENCE_MAX < context.now;
+
+    gets_live_changes && !is_older_than_shown && !is_server_silent
+}
+
+/// True if a view has been replaced by a new one since it was at the position `start`. The scope
+/// identifies the cluster and the ACL permissions with which the data was read.
+fn is_view_replaced(start: Position, current: Position) -> bool {
+    start.scope != current.scope || start.index > current.index
 }

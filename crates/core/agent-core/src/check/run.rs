@@ -1,13 +1,13 @@
 //! Schedules checks, evaluates their results, and removes services that stay critical.
 //!
-//! A probe is one run of a check. It passes through `on_due`, `start` and `on_result`, and runs
-//! outside this core in between. Thresholds turn its result into the check's `judged` status, which
-//! clients see unless the check is flapping. A check may be replaced while its probe runs, so each
-//! probe carries the `generation`, the number of the registration for which it was started.
-//! Invariants: a check has at most one probe under way; a result for an earlier registration is
-//! dropped; a service is removed only after a run that failed at or after its deadline.
-//! Source: Consul 2.1 documentation, "Health checks". Different from Consul: frequent first runs,
-//! removal without a default minimum, and intervals from start to start.
+//! A probe is one run of a check: `on_due`, `start`, `on_result`. Thresholds turn the status that
+//! it `found` into the `judged` status. Clients see `row.status`, which differs only for a flapping
+//! check. A probe carries the `generation` of the registration for which it was started. A critical
+//! check starts `Timer::Remove`. When that fires, the next probe result is the *last chance*:
+//! another failure removes the service, and a recovery cancels the removal. Invariants: a check has
+//! at most one probe under way; a result of an older generation is dropped. Source: Consul 2.1
+//! documentation, "Health checks". Different from Consul: frequent first runs, removal without a
+//! default minimum, and intervals from start to start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::input::ProbeResult;
 use crate::register;
 use crate::state::State;
 use crate::timers::probe_limiter::{ProbeClass, SLOW};
-use crate::timers::timer_queue::{Timer, pausing};
+use crate::timers::timer_queue::{Timer, pausing as ttl_and_removal_timers};
 
 /// How often a newly registered check retries connecting to its service's port, while the service
 /// is still starting. This detects the service well within a second of its start, at negligible
@@ -64,6 +64,8 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
             check.stage = Stage::Starting {
                 until: state.now + probe.every,
             };
+            // Failures do not count towards removal while the service is starting. So cancel the
+            // removal timer, and skip `renew`, which would start it again.
             state.schedule.timers.remove(&Timer::Remove(id.clone()));
             state.schedule.timers.set(Timer::Run(id.clone()), state.now);
             return;
@@ -238,6 +240,8 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
         return;
     }
     let now = state.now;
+    // Drop the result if the check was removed, replaced or restarted while the probe ran.
+    // Replacing or restarting it has reset its `run_state` already.
     let Some(check) = state.checks.get_mut(&id) else {
         return;
     };
@@ -282,34 +286,44 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     };
     check.stage = stage;
 
-    let thresholds = check.plan.thresholds;
+    state.schedule.timers.set(Timer::Run(id.clone()), next_run);
+    judge_probe(state, &id, &result.status, result.output);
+}
+
+/// Updates a check's status and output from what a probe has `found`. If the check keeps failing,
+/// starts the countdown to its service's removal, or removes the service.
+fn judge_probe(state: &mut State, id: &CheckId, found: &CheckStatus, output: String) {
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
+    let is_steady = check.stage == Stage::Steady;
     let is_last_chance = check.is_last_chance;
     // Until enough equal results in a row reach a threshold, the status stays as it is.
-    let new_status = thresholds.judge(&mut check.streak, &result.status);
-    let status = new_status.unwrap_or_else(|| check.judged.clone());
+    let thresholds = check.plan.thresholds;
+    let new_status = thresholds.judge(&mut check.streak, found);
+    let judged = new_status.unwrap_or_else(|| check.judged.clone());
 
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
-    let mut output = cut(result.output, limit);
+    let mut output = cut(output, limit);
     let proxy_note = if state.settings.discard_check_output {
         None
     } else {
         state.proxies.notes.get(&check.row.service_id)
     };
-    let has_note_changed = append_proxy_note(check, proxy_note.map(String::as_str), &mut output);
+    let has_proxy_note_changed =
+        append_proxy_note(check, proxy_note.map(String::as_str), &mut output);
 
-    let is_critical = status == CheckStatus::Critical;
-    state.schedule.timers.set(Timer::Run(id.clone()), next_run);
-    on_judged(state, &id, &result.status, status, output);
+    let counts_towards_removal = is_failure(found) && judged == CheckStatus::Critical;
+    on_judged(state, id, found, judged, output);
     // A change of output alone normally reaches the catalog only after a delay. Write a changed
     // note about a mesh proxy at once, so that operators see it promptly.
-    if has_note_changed {
-        state.check_changed(&id);
+    if has_proxy_note_changed {
+        state.check_changed(id);
     }
-    let counts_towards_removal = has_failed && is_critical;
     if counts_towards_removal && is_last_chance {
-        remove_service(state, &id);
-    } else if counts_towards_removal && stage == Stage::Steady {
-        arm_removal(state, &id);
+        remove_service(state, id);
+    } else if counts_towards_removal && is_steady {
+        arm_removal(state, id);
     }
 }
 
@@ -374,8 +388,8 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
         return;
     }
     if has_probe(check) {
-        // The service may have recovered since the last run. `is_last_chance` makes `on_result`
-        // deregister the service if the next result is a failure too.
+        // The service may have recovered since the last run, so the next result decides. If a probe
+        // is already under way, `on_due` starts no other, and that probe's result decides.
         check.is_last_chance = true;
         let now = state.now;
         on_due(state, id, now);
@@ -386,7 +400,7 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
 
 /// Postpones TTL and removal timers by the time for which the machine was suspended.
 pub(crate) fn on_suspended(state: &mut State, span: Duration) {
-    let postponed: Vec<_> = pausing(&state.schedule.timers)
+    let postponed: Vec<_> = ttl_and_removal_timers(&state.schedule.timers)
         .map(|(timer, at)| (timer.clone(), *at + span))
         .collect();
     for (timer, at) in postponed {
@@ -430,7 +444,9 @@ pub(crate) fn suspended(state: &State, now: Duration) -> Duration {
 /// The agent detects that the machine was suspended by a timer that fires late. Without a frequent
 /// timer, it could miss a suspension and count that time against those deadlines.
 pub(crate) fn watch_for_suspend(state: &mut State) {
-    let has_countdown = pausing(&state.schedule.timers).next().is_some();
+    let has_countdown = ttl_and_removal_timers(&state.schedule.timers)
+        .next()
+        .is_some();
     if has_countdown && state.schedule.timers.get(&Timer::SuspendCheck).is_none() {
         state
             .schedule
@@ -454,7 +470,8 @@ fn arm_removal(state: &mut State, id: &CheckId) {
     }
 }
 
-/// Sets the status of an alias check, computed from the checks that it follows.
+/// Sets the status of an alias check, computed from the checks that it mirrors. Those may be on
+/// this node (`Run::Alias`) or on another one (`Run::Follow`).
 pub(crate) fn follow(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
     let Some(check) = state.checks.get(id) else {
         return;
@@ -476,23 +493,23 @@ pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, outp
 }
 
 /// Records a check's result and updates the status that clients see. `found` is the raw result of
-/// one run. `status` is the check's status after applying the thresholds for consecutive successes
+/// one run. `judged` is the check's status after applying the thresholds for consecutive successes
 /// and failures.
 ///
-/// If flap damping is enabled and `status` changes too often, the check counts as flapping. Clients
+/// If flap damping is enabled and `judged` changes too often, the check counts as flapping. Clients
 /// then see no improvement until it has been stable for a while.
 fn on_judged(
     state: &mut State,
     id: &CheckId,
     found: &CheckStatus,
-    status: CheckStatus,
+    judged: CheckStatus,
     output: String,
 ) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
     };
     let is_first_result = check.history.count(found);
-    let previous_status = std::mem::replace(&mut check.judged, status);
+    let previous_status = std::mem::replace(&mut check.judged, judged);
     if previous_status != check.judged && !is_first_result {
         check.history.transitions = check.history.transitions.saturating_add(1);
         penalize_flapping(state, id);

@@ -41,7 +41,7 @@ const FORMAT_OF_FIRST_AGENTS: u32 = 2;
 /// How long a changed check status waits before it is saved to disk, so that one write can save
 /// many of them. Registrations are saved without delay.
 const STATES_WAIT: Duration = Duration::from_secs(1);
-/// The wait after a failed save.
+/// The wait after a failed save. A new registration or deregistration starts a save sooner.
 const RETRY: Duration = Duration::from_secs(5);
 /// The journal file is compacted once it is larger than `GROWTH_FACTOR` times its live data, plus
 /// `GROWTH_BYTES`.
@@ -51,7 +51,7 @@ const GROWTH_BYTES: usize = 1024 * 1024;
 /// One JSON line of the journal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Line {
-    /// The first line of the file, which gives the version of its format.
+    /// The header: the first line of the file, which gives the version of its format.
     Registrations(u32),
     /// A marker at the start of each batch of appended lines, and at the end of a rewritten file.
     /// The number is the marker's own byte offset, and all bytes before it were written completely.
@@ -98,30 +98,51 @@ pub(crate) struct Journal {
     pub is_on: bool,
     /// The encoded lines that wait for the next save.
     lines: Vec<u8>,
-    /// The checks whose state has changed since the last save.
-    states: SortedSet<CheckId>,
+    /// The checks whose status or output is to be written with the next save.
+    changed_checks: SortedSet<CheckId>,
     /// The check statuses that were loaded from disk when the agent started. Each is kept here
     /// until its check is registered.
     pub restored: SortedMap<CheckId, PersistedState>,
-    /// The number of changes queued for the journal so far, whether written or not.
+    /// The number of changes queued for the journal so far, whether written or not. Each queued
+    /// line counts as one change, and so does a requested rewrite. Check statuses count only when a
+    /// save encodes them, all together as one change.
     pub put: u64,
     /// The number of queued changes that are on disk. It catches up with `put`.
     pub saved: u64,
     /// The value of `put` when the current write to the journal began, or `None` if no write is in
     /// progress. When the write succeeds, `saved` takes this value.
     put_being_saved: Option<u64>,
-    /// The length of the file, including a write that is in progress.
-    file_bytes: usize,
-    /// The length of the file right after it was last rewritten from scratch.
-    rewritten_bytes: usize,
-    /// The bytes appended to the journal file for new services and checks since it was last
-    /// compacted.
-    ///
-    /// The file is compacted when it is much larger than its live data, and these bytes count as
-    /// live. A deregistration resets the count, because it may have made some of them obsolete.
-    added_bytes: usize,
+    size: FileSize,
     /// False if the next save must rewrite the whole file, as at the start and after a failure.
     can_append: bool,
+}
+
+/// The length of the journal file, and an estimate of how much of it is live data.
+#[derive(Debug, Default)]
+struct FileSize {
+    /// The length of the file, including a write that is in progress.
+    bytes: usize,
+    /// The length of the file right after it was last rewritten from scratch.
+    rewritten_bytes: usize,
+    /// The bytes appended for new services and checks since the last rewrite, which count as live.
+    /// A deregistration resets the count, because it may have made some of them obsolete.
+    added_bytes: usize,
+}
+
+impl FileSize {
+    fn after_rewrite(bytes: usize) -> FileSize {
+        FileSize {
+            bytes,
+            rewritten_bytes: bytes,
+            added_bytes: 0,
+        }
+    }
+
+    /// True if appending `batch` would make the file much larger than its live data.
+    fn is_too_long_with(&self, batch: &[u8]) -> bool {
+        let live_bytes = self.rewritten_bytes + self.added_bytes;
+        self.bytes + batch.len() > live_bytes * GROWTH_FACTOR + GROWTH_BYTES
+    }
 }
 
 /// The decoded contents of the journal.
@@ -170,7 +191,7 @@ impl Journal {
     /// current input, unless another write is still in progress.
     pub fn put(&mut self, line: &Line) {
         if matches!(line, Line::ServiceGone(_) | Line::CheckGone(_)) {
-            self.added_bytes = 0;
+            self.size.added_bytes = 0;
         }
         self.append(line);
     }
@@ -181,7 +202,7 @@ impl Journal {
         let bytes_before = self.lines.len();
         self.append(line);
         if is_new {
-            self.added_bytes += self.lines.len() - bytes_before;
+            self.size.added_bytes += self.lines.len() - bytes_before;
         }
     }
 
@@ -200,7 +221,7 @@ impl Journal {
     /// Marks a check's state for the next save, which writes the state that the check has by then.
     pub fn put_state(&mut self, check: &CheckId) {
         if self.is_on {
-            self.states.insert(check.clone());
+            self.changed_checks.insert(check.clone());
         }
     }
 }
@@ -309,7 +330,7 @@ fn has_saved_marker_after(body: &[u8], from: usize) -> bool {
 /// changed, the write is delayed by `STATES_WAIT`, so that more of them can be batched.
 pub(crate) fn flush(state: &mut State) {
     let journal = &state.journal;
-    let has_changes = !journal.lines.is_empty() || !journal.states.is_empty();
+    let has_changes = !journal.lines.is_empty() || !journal.changed_checks.is_empty();
     if journal.is_saving() || !has_changes {
         return;
     }
@@ -345,20 +366,16 @@ pub(crate) fn save(state: &mut State) {
     state.schedule.timers.remove(&Timer::Persist);
 
     let batch = take_batch(state);
-    let journal = &state.journal;
-    // Estimate the length that the file would have after a rewrite.
-    let live_bytes = journal.rewritten_bytes + journal.added_bytes;
-    let is_too_long = journal.file_bytes + batch.len() > live_bytes * GROWTH_FACTOR + GROWTH_BYTES;
-    let save = if is_too_long || !journal.can_append {
+    let must_rewrite = state.journal.size.is_too_long_with(&batch) || !state.journal.can_append;
+    let save = if must_rewrite {
         let whole_file = encode_whole_file(state);
-        state.journal.file_bytes = whole_file.len();
-        state.journal.rewritten_bytes = whole_file.len();
-        state.journal.added_bytes = 0;
+        state.journal.size = FileSize::after_rewrite(whole_file.len());
         Save::Replace(whole_file)
     } else {
-        state.journal.file_bytes += batch.len();
+        state.journal.size.bytes += batch.len();
         Save::Append(batch)
     };
+    // Assume that the save succeeds. If it fails, `on_persisted` takes this back.
     state.journal.can_append = true;
     state.journal.put_being_saved = Some(state.journal.put);
     state.effects.push(Effect::Persist(save));
@@ -367,9 +384,9 @@ pub(crate) fn save(state: &mut State) {
 /// Takes all queued changes out of the journal, and encodes them as a batch to append to the file.
 fn take_batch(state: &mut State) -> Vec<u8> {
     let mut batch = Vec::new();
-    write_line(&Line::Saved(state.journal.file_bytes), &mut batch);
+    write_line(&Line::Saved(state.journal.size.bytes), &mut batch);
     batch.append(&mut state.journal.lines);
-    let changed_checks = std::mem::take(&mut state.journal.states);
+    let changed_checks = std::mem::take(&mut state.journal.changed_checks);
     for line in changed_checks
         .iter()
         .filter_map(|id| check_state_line(state, id))
@@ -402,7 +419,7 @@ pub(crate) fn on_persisted(state: &mut State, is_saved: bool) {
 pub(crate) fn unsaved(state: &State) -> Option<Save> {
     let journal = &state.journal;
     let is_all_on_disk = journal.lines.is_empty()
-        && journal.states.is_empty()
+        && journal.changed_checks.is_empty()
         && !journal.is_saving()
         && journal.saved == journal.put;
     if !journal.is_on || is_all_on_disk {

@@ -2,6 +2,8 @@
 //!
 //! One server gets all requests. It is chosen at random, so that the agents of a cluster spread
 //! over all servers, and again from time to time, so that a server that comes back gets its share.
+//! If it fails or is suspected, the agent dials one server after another, until one accepts or all
+//! have failed. It then stays with the current server if it has one, and otherwise backs off.
 //!
 //! A connection is first `dialled`, and becomes `current` once the server accepts it. The previous
 //! one is then `replaced`, and stays open until its outstanding requests have been answered.
@@ -17,8 +19,8 @@ use tribune_sorted::SortedMap;
 use super::ConnectionId;
 use crate::timers::random;
 
-/// How long a server has to accept a connection. The network may be slow, so each round in which
-/// all servers fail doubles this time, up to `DIAL_LONGEST`.
+/// How long a server has to accept a connection. The network may be slow, so once all servers have
+/// failed, each failed attempt doubles this time, up to `DIAL_LONGEST`.
 const DIAL_FIRST: Duration = Duration::from_secs(1);
 /// The upper limit of the connect timeout. The agent can never connect to a server that takes
 /// longer than this to accept a connection.
@@ -26,7 +28,7 @@ pub const DIAL_LONGEST: Duration = Duration::from_secs(4);
 /// The minimum connect timeout for a server in another datacenter. That server may be on another
 /// continent, and the TLS and authentication handshakes take five round trips.
 const DIAL_REMOTE: Duration = Duration::from_secs(3);
-/// The wait after all servers have failed. Each further round doubles it.
+/// The wait before dialling again once all servers have failed. Each further failure doubles it.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 /// The upper limit of the backoff before the agent dials again, after it has failed to connect to
 /// every server.
@@ -46,8 +48,8 @@ const LEADERLESS_LONGEST: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Connections {
     servers: BTreeSet<SocketAddr>,
-    /// The servers that have failed since the agent last connected successfully. Other servers are
-    /// dialled first.
+    /// The servers that have failed in the present search. Other servers are dialled first. The set
+    /// is emptied when a connection opens, or when a failed attempt ends the search.
     failed: BTreeSet<SocketAddr>,
     last_connection_id: u64,
     /// The connection that gets the requests.
@@ -64,7 +66,9 @@ pub(super) struct Connections {
     next_dial_at: Duration,
     /// The current backoff: how long to wait before dialling again if every server has failed.
     backoff: Duration,
-    /// True if the current server seems unhealthy, so that another one is tried as well.
+    /// True if the current server seems unhealthy, so that another one is tried as well. It stays
+    /// true until the current connection is replaced or closes, even if the search finds no other
+    /// server.
     wants_other_server: bool,
     /// Since when the current server has had no leader.
     leaderless_since: Option<Duration>,
@@ -203,13 +207,8 @@ impl Connections {
         if self.dialled.is_some() || now < self.next_dial_at {
             return None;
         }
-        let untried: Vec<SocketAddr> = self.servers.difference(&self.failed).copied().collect();
-        let choices: Vec<SocketAddr> = if untried.is_empty() {
-            self.servers.iter().copied().collect()
-        } else {
-            untried
-        };
-        let address = self.choose(&choices)?;
+        let candidates = self.candidates();
+        let address = self.choose(&candidates)?;
         // If the chosen server is the current one, keep its connection. This is right even if the
         // server seems unhealthy, because it is then chosen only when all others have failed too.
         if self.current_server() == Some(address) {
@@ -228,8 +227,10 @@ impl Connections {
         self.dialled
     }
 
-    /// Makes a newly opened connection the current one. Returns `None` if the connection was not
-    /// expected, and otherwise the connection that it replaces, if any.
+    /// Makes a newly opened connection the current one. The result is:
+    /// - `None` if the agent is not dialling this connection, and nothing has changed;
+    /// - `Some(None)` if the agent had no current connection;
+    /// - `Some(Some(previous))` if the new connection replaces `previous`.
     pub fn connected(
         &mut self,
         now: Duration,
@@ -240,6 +241,14 @@ impl Connections {
         if let Some((id, address)) = previous {
             self.replaced.insert(id, address);
         }
+        self.reset_search();
+        self.next_dial_at = self.stay_until(now);
+        Some(previous.map(|(id, _)| id))
+    }
+
+    /// Forgets the failures that led to a new connection. If the previous server had no leader, the
+    /// new one gets twice as long to find one.
+    fn reset_search(&mut self) {
         self.failed.clear();
         self.backoff = RETRY_FIRST;
         self.dial_timeout = DIAL_FIRST;
@@ -248,8 +257,6 @@ impl Connections {
             self.leaderless_since = None;
             self.leaderless_max = (self.leaderless_max * 2).min(LEADERLESS_LONGEST);
         }
-        self.next_dial_at = self.stay_until(now);
-        Some(previous.map(|(id, _)| id))
     }
 
     /// Records that a connection has closed or could not be opened, and schedules the next attempt.
@@ -288,13 +295,28 @@ impl Connections {
             self.failed.clear();
             self.next_dial_at = self.stay_until(now);
         } else if self.is_unreachable() {
-            let wait = self.backoff;
-            self.backoff = (wait * 2).min(RETRY_LONGEST);
-            self.dial_timeout = (self.dial_timeout * 2).min(DIAL_LONGEST);
-            let jitter = random(&mut self.rng, wait / 2);
-            self.next_dial_at = now + wait - jitter;
+            self.back_off(now);
         } else {
             self.next_dial_at = now;
+        }
+    }
+
+    /// Delays the next attempt because all servers have failed, and gives it more time to connect.
+    fn back_off(&mut self, now: Duration) {
+        let wait = self.backoff;
+        self.backoff = (wait * 2).min(RETRY_LONGEST);
+        self.dial_timeout = (self.dial_timeout * 2).min(DIAL_LONGEST);
+        let jitter = random(&mut self.rng, wait / 2);
+        self.next_dial_at = now + wait - jitter;
+    }
+
+    /// Returns the servers that have not failed, or all servers if every one has.
+    fn candidates(&self) -> Vec<SocketAddr> {
+        let untried: Vec<SocketAddr> = self.servers.difference(&self.failed).copied().collect();
+        if untried.is_empty() {
+            self.servers.iter().copied().collect()
+        } else {
+            untried
         }
     }
 

@@ -77,20 +77,19 @@ struct Request<W> {
     body: Bytes,
     callers: BTreeMap<u64, W>,
     /// When the request began, or when the latest part of its answer arrived.
-    begun_at: Duration,
+    waiting_since: Duration,
     /// The connections on which the request was sent and still awaits an answer.
     sent_to: BTreeSet<ConnectionId>,
-    /// The number of attempts of this request that a server may have carried out. If there was more
-    /// than one, an error from one attempt does not prove that the request had no effect, so the
-    /// outcome is marked as uncertain.
-    sends: u32,
+    /// How often the request was sent, including resends, but not an attempt that a server declined
+    /// while another was still open. A server may have carried out each of these attempts.
+    attempts: u32,
     /// How many times this request has lost the last connection on which an answer could have
     /// arrived. The request fails when this count reaches `LOSSES_MAX`.
     losses: u32,
-    /// The time at which the request fails with a timeout.
+    /// The time at which the request fails with a timeout. `None` for blocking queries and streams.
     ///
-    /// Until the request has been sent, the deadline limits how long we wait for a reachable
-    /// server. Sending the request extends the deadline, so that the server has time to answer.
+    /// Once sent, a request has `answer_wait`, counted from `waiting_since`. While it is not sent,
+    /// at first or after losing its connection, it has at most `server_wait` to find a server.
     deadline: Option<Duration>,
 }
 
@@ -155,7 +154,7 @@ impl<W> ServerRequests<W> {
     pub fn next_deadline(&self) -> Option<Duration> {
         let first_expiry = self.deadlines.first().map(|(deadline, _)| *deadline);
         let next_server_check = if self.is_connected() {
-            Some(self.watch.next_deadline(self.oldest_begun_at()))
+            Some(self.watch.next_deadline(self.oldest_waiting_since()))
         } else {
             None
         };
@@ -206,6 +205,7 @@ impl<W> ServerRequests<W> {
 
         let number = caller_number;
         match kind {
+            // `Wait` is the kind of a blocking query.
             RequestKind::Wait => {
                 self.blocking_queries.insert(body.clone(), number);
             }
@@ -219,9 +219,9 @@ impl<W> ServerRequests<W> {
             kind,
             body,
             callers: BTreeMap::from([(caller_number, caller)]),
-            begun_at: now,
+            waiting_since: now,
             sent_to: BTreeSet::new(),
-            sends: 0,
+            attempts: 0,
             losses: 0,
             deadline: None,
         };
@@ -270,7 +270,7 @@ impl<W> ServerRequests<W> {
         if !request.sent_to.contains(&connection) {
             return false;
         }
-        request.begun_at = now;
+        request.waiting_since = now;
         self.set_deadline(number, now + self.answer_wait());
         true
     }
@@ -340,7 +340,8 @@ impl<W> ServerRequests<W> {
         request.sent_to.remove(&connection);
         self.cancel(number, request.sent_to);
         self.close_if_unused(connection);
-        let is_uncertain = request.sends > 1;
+        // An error in this answer does not prove that another attempt had no effect.
+        let is_uncertain = request.attempts > 1;
         Some(AnsweredRequest {
             callers: request.callers.into_values().collect(),
             is_uncertain,
@@ -371,11 +372,10 @@ impl<W> ServerRequests<W> {
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
-        // `sends` counts the attempts that may have been carried out, so subtract the declined one.
-        // The last open attempt stays counted, because `refused` then completes the request and
-        // expects `sends` to include it.
+        // A declined attempt had no effect, so it does not count. The last open attempt stays
+        // counted, because `answered` then completes the request, and discounts one attempt itself.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
-            request.sends -= 1;
+            request.attempts -= 1;
         }
         self.refused(connection, number)
     }
@@ -408,10 +408,21 @@ impl<W> ServerRequests<W> {
         self.watch.restart(now);
         self.fail_streams(|_| true);
 
+        self.send_on_new_connection(now, was_suspected);
+
+        if let Some(previous_connection) = replaced {
+            self.close_if_unused(previous_connection);
+        }
+        self.tick(now);
+    }
+
+    /// Sends the requests that a new connection takes over. `was_suspected` is true if the previous
+    /// server seemed unhealthy.
+    fn send_on_new_connection(&mut self, now: Duration, was_suspected: bool) {
         let mut to_send = Vec::new();
         for (number, request) in &mut self.requests {
-            // A blocking query is always resent on the new connection. If it stayed on the old one,
-            // it could keep that connection open for minutes.
+            // A blocking query moves to the new connection, because it could keep the old one open
+            // for minutes. It is not cancelled there: it ends when that connection is closed.
             if request.kind == RequestKind::Wait {
                 request.sent_to.clear();
             }
@@ -426,11 +437,6 @@ impl<W> ServerRequests<W> {
         for number in to_send {
             self.send(now, number);
         }
-
-        if let Some(previous_connection) = replaced {
-            self.close_if_unused(previous_connection);
-        }
-        self.tick(now);
     }
 
     /// Handles a connection that has closed or could not be opened, and resends its requests.
@@ -466,7 +472,7 @@ impl<W> ServerRequests<W> {
                 } else {
                     now
                 };
-                let answer_by = request.begun_at + answer_wait;
+                let answer_by = request.waiting_since + answer_wait;
                 new_deadlines.push((*number, resend_by.min(answer_by)));
             }
         }
@@ -491,15 +497,18 @@ impl<W> ServerRequests<W> {
     /// Fails overdue requests, checks on the current server, and dials another one if that is due.
     pub fn tick(&mut self, now: Duration) {
         self.fail_due(now);
-        let oldest_begun_at = self.oldest_begun_at();
         if let Some(connection) = self.connections.current() {
-            match self.watch.judge(now, oldest_begun_at) {
+            let oldest_waiting_since = self.oldest_waiting_since();
+            match self.watch.judge(now, oldest_waiting_since) {
                 ServerState::Works => {}
                 ServerState::Suspect => self.connections.suspect(now),
                 ServerState::Gone => return self.give_up(now, connection),
             }
             // The next request number counts as used only if a status request is due and is sent.
-            if let Some(number) = self.watch.ask(now, oldest_begun_at, self.last_number + 1) {
+            if let Some(number) = self
+                .watch
+                .ask(now, oldest_waiting_since, self.last_number + 1)
+            {
                 self.last_number = number;
                 self.effects
                     .push(ServerEffect::AskStatus(connection, number));
@@ -535,13 +544,13 @@ impl<W> ServerRequests<W> {
         self.server_wait * 2
     }
 
-    /// Returns the time at which the oldest unanswered request began. Blocking queries and streams
-    /// do not count, because they have no deadline.
+    /// Returns the earliest `waiting_since` of the unanswered requests. Blocking queries and
+    /// streams do not count, because they have no deadline.
     ///
-    /// Once a request has been sent, its deadline is its start time plus the fixed timeout
-    /// `answer_wait`, so the start time can be computed from the deadline. Call this only while
-    /// connected to a server, because only then have all requests been sent.
-    fn oldest_begun_at(&self) -> Option<Duration> {
+    /// The time is computed from the earliest deadline, which for a sent request is `waiting_since`
+    /// plus `answer_wait`. So the result is valid only while a server is connected, when all
+    /// requests have been sent.
+    fn oldest_waiting_since(&self) -> Option<Duration> {
         let (earliest_deadline, _) = self.deadlines.first()?;
         Some(earliest_deadline.saturating_sub(self.answer_wait()))
     }
@@ -587,7 +596,8 @@ impl<W> ServerRequests<W> {
         let Some(request) = self.remove(number) else {
             return;
         };
-        let failure = if request.sends > 0 {
+        let may_have_run = request.attempts > 0;
+        let failure = if may_have_run {
             Failure::Lost
         } else {
             Failure::Unreachable
@@ -662,8 +672,8 @@ impl<W> ServerRequests<W> {
             return;
         };
         request.sent_to.insert(connection);
-        request.sends = request.sends.saturating_add(1);
-        let deadline = request.begun_at + answer_wait;
+        request.attempts = request.attempts.saturating_add(1);
+        let deadline = request.waiting_since + answer_wait;
         let remaining = if request.kind.has_deadline() {
             deadline.saturating_sub(now)
         } else {

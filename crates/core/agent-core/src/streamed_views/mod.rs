@@ -1,13 +1,13 @@
 //! A client agent's local copies of the services, nodes and keys that programs ask for.
 //!
-//! A *view* is the copy of one *topic* (such as a service or a key prefix) for one *scope* (a
-//! cluster and a set of permissions). A stream of changes from a server keeps it current. Each ACL
-//! token also has a stream, on which the server reports the token's scope. A token reads those
-//! views of its scope whose topic a server has let it read.
+//! A *view* is the copy of one *topic* (such as a service) for one *scope* (a cluster and a set of
+//! permissions). A stream of changes from a server keeps it current. Each ACL token also has a
+//! stream, which reports its scope. A token reads those views of its scope that a server allowed.
 //!
-//! This module does no IO. Its owner runs the streams that each `ViewEffect` asks for, and passes
-//! in the batches of changes that arrive.
-//! Invariant: a token never reads rows that arrived after a server last confirmed its scope.
+//! This module does no IO: its owner runs the streams that each `ViewEffect` asks for. A stream is
+//! *started* once it is asked for, and also *live* from its first batch until it breaks. It is
+//! *delayed* from when a busy server turns it away until its next batch. Invariant: a token never
+//! reads rows that arrived after a server last confirmed its scope.
 
 pub mod keepers;
 mod saved;
@@ -92,7 +92,7 @@ pub struct Views {
     /// The topics that were too large or that a server refused to stream, each with the time at
     /// which the agent may try again to keep a view of it.
     paused: SortedMap<FeedTopic, Duration>,
-    /// The memory that all of `views` use.
+    /// The memory that all of `views` use. Adjusted when a view is added, changed or removed.
     bytes: usize,
     /// The highest version number given out so far. Whenever a view changes, it gets the next
     /// number.
@@ -100,7 +100,7 @@ pub struct Views {
     /// A counter that increases whenever an ACL token gains or loses access to a view, which
     /// includes a view's first data. When it changes, the agent saves the views to disk without the
     /// usual delay.
-    grants: u64,
+    access_changes: u64,
     effects: Vec<ViewEffect>,
 }
 
@@ -128,7 +128,7 @@ impl Views {
     /// again. The first increases when an ACL token gains or loses access to a view. The second
     /// increases when a view's data changes.
     pub fn revisions(&self) -> (u64, u64) {
-        (self.grants, self.last_version)
+        (self.access_changes, self.last_version)
     }
 
     /// Starts to keep a view of `topic` for `caller`, if there is room. Call this only after a
@@ -154,7 +154,7 @@ impl Views {
         token.caller.get_or_insert_with(|| caller.clone());
         let is_new_topic = token.topics.insert(topic.clone(), now).is_none();
         if is_new_topic {
-            self.grants += 1;
+            self.access_changes += 1;
         }
         if !token.stream.is_started {
             token.stream.is_started = true;
@@ -290,7 +290,7 @@ impl Views {
     }
 
     /// Applies the next batch of changes that a server has sent on the stream `id`. The batch
-    /// reflects the state after the log entry `at`.
+    /// reflects the state after the Raft log entry `log_index`.
     ///
     /// Returns false if the stream must be restarted, because the token's permissions or the
     /// cluster have changed since it began.
@@ -300,15 +300,20 @@ impl Views {
         id: &StreamId,
         caller: &Caller,
         batch: &Batch,
-        at: LogIndex,
+        log_index: LogIndex,
     ) -> bool {
         let stream = match id {
             StreamId::Token(_) => self.set_scope(now, caller, batch),
             StreamId::View(_, scope) if batch.end.scope != Some(*scope) => {
+                // The stream was opened with a token whose scope has changed since. Move that token
+                // to the views of its new scope. Other tokens may still need this view, so its
+                // stream is restarted rather than stopped.
                 self.set_scope(now, caller, batch);
                 return false;
             }
-            StreamId::View(topic, _) => self.apply(now, topic, batch, at, BatchSender::Stream),
+            StreamId::View(topic, _) => {
+                self.apply(now, topic, batch, log_index, BatchSender::Stream)
+            }
         };
         if let Some(stream) = stream {
             stream.is_live = true;
@@ -327,7 +332,7 @@ impl Views {
         confirmed: Confirmation,
         (query, caller): (&FeedQuery, &Caller),
         batch: &Batch,
-        at: LogIndex,
+        log_index: LogIndex,
     ) {
         let (Some(topic), Some(query_start)) = (query.topics.first(), query.after) else {
             return;
@@ -346,9 +351,13 @@ impl Views {
         if position.is_none_or(|position| position.index < query_start.index) {
             return;
         }
-        if let Some(view_stream) =
-            self.apply(confirmed.at, topic, batch, at, BatchSender::SingleRead)
-        {
+        if let Some(view_stream) = self.apply(
+            confirmed.at,
+            topic,
+            batch,
+            log_index,
+            BatchSender::SingleRead,
+        ) {
             view_stream.confirmed = confirmed;
         }
     }
@@ -509,10 +518,10 @@ impl Views {
             let is_same_epoch = batch.end.epoch == current.epoch;
             is_same_epoch && batch.end.index < current.index && !batch.rewinds(current)
         });
-        // Indexes from different clusters cannot be compared, so accept another cluster's batch
-        // even if its index is lower.
-        let is_other_cluster = old_scope.is_none_or(|old| old.cluster != scope.cluster);
-        if !is_outdated_batch || is_other_cluster {
+        // Indexes from different clusters cannot be compared either.
+        let is_same_cluster = old_scope.is_some_and(|old| old.cluster == scope.cluster);
+        let must_ignore_batch = is_same_cluster && is_outdated_batch;
+        if !must_ignore_batch {
             token.position = Some(batch.end);
             token.expires_ms = batch.expires_ms;
         }
@@ -527,7 +536,8 @@ impl Views {
     }
 
     /// Applies a server's `batch` of changes to the view of `topic`, and drops the view if it has
-    /// grown too large. `at` is the server's position in the Raft log.
+    /// grown too large. `log_index` is the server's position in the Raft log. It differs from
+    /// `batch.end.index`, which is an index as API clients see it.
     ///
     /// If the view still exists, returns its stream, so that the caller can mark it as up to date.
     fn apply(
@@ -535,18 +545,18 @@ impl Views {
         now: Duration,
         topic: &FeedTopic,
         batch: &Batch,
-        at: LogIndex,
+        log_index: LogIndex,
         sender: BatchSender,
     ) -> Option<&mut Stream> {
         let key = (topic.clone(), batch.end.scope?);
         let view = self.views.get_mut(&key)?;
         let bytes_before = view.bytes();
         let is_first_content = view.content.is_none();
-        let has_changed = view.apply(batch, at, sender);
+        let has_changed = view.apply(batch, log_index, sender);
         if has_changed {
             self.last_version += 1;
             if is_first_content {
-                self.grants += 1;
+                self.access_changes += 1;
             }
             view.version = self.last_version;
             view.changed_at = Some(now);
@@ -608,7 +618,7 @@ impl Views {
     /// Drops the view of `topic` for `scope` unless some ACL token still needs it. Call this
     /// whenever a token has lost access to the view, or has not read it for a while.
     fn release_view(&mut self, topic: FeedTopic, scope: Option<Scope>) {
-        self.grants += 1;
+        self.access_changes += 1;
         self.effects.push(ViewEffect::Changed(topic.clone()));
         if let Some(scope) = scope
             && !self.tokens.values().any(|token| token.reads(&topic, scope))
