@@ -1,13 +1,13 @@
-//! Turns an answer from a source into the changes that a copy must store. The work grows with the
-//! size of the answer, not with the number of rows in the copy.
+//! Turns an answer from a *source* datacenter into the changes that this one must store for a
+//! *scope* (ACLs, entries or a key prefix). The work grows with the answer, not with our rows.
 //!
-//! The copy is the rows of one scope (ACLs, configuration entries or a key prefix) that this
-//! datacenter replicates from another one, its source. A variable `copy` is one of those rows. A
-//! lineage records which writes a datacenter has seen. A conflict records, for an operator, that a
-//! row differs. Its field `other` is the source's row, or ours if that was `Replaced`.
+//! `CopyPlan::new` passes each local row (`copy`) and its state in the source through `Planner`:
+//! 1. `compare` sets aside revoked, local and expired tokens, and fills in redacted secrets.
+//! 2. `decide` chooses a `Verdict`: follow the source, keep our row, or merge the two.
+//! 3. `carry_out` plans the changes, and a conflict record for the operator if rows still differ.
 //!
-//! `CopyPlan::new` pairs each row with its state in the source. For each pair, `Planner` then
-//! follows the source, keeps the local row and records a conflict, or merges the two.
+//! `rename_displaced_rows` then resolves clashes of names between different rows. A *lineage* lists
+//! writes: `seen` those that we made or replicated, and `written` only those that we made.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +33,8 @@ const UNBRANCHED: u64 = 0;
 /// replicates from (the source).
 #[derive(Debug, Default)]
 pub(crate) struct CopyPlan {
+    /// The changes to rows. `Put` stores a row from the source, `Merge` stores a row that was
+    /// computed here (merged or renamed), and `Confirm` changes only a row's version.
     pub rows: Vec<RowChange>,
     /// The changes to make to the conflict records, which tell an operator that a row differs from
     /// the source datacenter's. `Some` stores a record for the row, and `None` deletes the row's
@@ -155,8 +157,7 @@ impl CopyPlan {
             }
             RowChange::Merge(..) => false,
             RowChange::Delete(id @ RowId::Entry(_)) => {
-                let records_conflict = matches!(self.conflicts.get(id), Some(Some(_)));
-                !records_conflict
+                planned_conflict(&self.conflicts, id).is_none()
             }
             _ => true,
         });
@@ -185,12 +186,7 @@ impl CopyPlan {
 
         for displaced in displaced_rows {
             let id = RowId::acl(displaced.kind(), &displaced.id);
-            let conflict = match self.conflicts.get(&id) {
-                Some(planned) => planned.as_ref(),
-                None => context.view.copies().conflict(&id),
-            };
-            let is_kept = conflict.is_some_and(|conflict| conflict.kind != ConflictKind::Replaced);
-            if !is_kept {
+            if !self.keeps_local_row(context, &id) {
                 continue;
             }
             let Some(local) = context.view.copied_row(&id) else {
@@ -202,22 +198,44 @@ impl CopyPlan {
                 continue;
             }
 
-            // The rename stores a version of the local row, which could undo a planned `Confirm` of
-            // a new version. So remove the `Confirm`, and let the rename store its version.
-            let confirms_row = |change: &mut RowChange| match change {
-                RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
-                _ => false,
-            };
-            let last_confirmation = self.rows.extract_if(.., confirms_row).last();
-            let version = match last_confirmation {
-                Some(RowChange::Confirm(_, version)) => version,
-                _ => local.version,
-            };
-            // `Merge` stores a row that this datacenter has computed itself, rather than received.
+            // The rename stores a version too, which could undo a planned change of the version. So
+            // the rename takes the place of that change.
+            let version = self.take_planned_version(&id).unwrap_or(local.version);
             self.rows
                 .push(RowChange::Merge(with_kept_name(displaced), version));
         }
     }
+
+    /// Returns true if, once this plan is stored, the row `id` has a conflict in which we have kept
+    /// our own version.
+    fn keeps_local_row(&self, context: ServerContext<'_>, id: &RowId) -> bool {
+        let conflict = match self.conflicts.get(id) {
+            Some(planned) => planned.as_ref(),
+            None => context.view.copies().conflict(id),
+        };
+        conflict.is_some_and(|conflict| conflict.kind != ConflictKind::Replaced)
+    }
+
+    /// Removes the planned changes that only set the version of the row `id`, and returns the last
+    /// of those versions.
+    fn take_planned_version(&mut self, id: &RowId) -> Option<RowVersion> {
+        let sets_version = |change: &mut RowChange| match change {
+            RowChange::Confirm(confirmed_id, _) => *confirmed_id == *id,
+            _ => false,
+        };
+        match self.rows.extract_if(.., sets_version).last() {
+            Some(RowChange::Confirm(_, version)) => Some(version),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the conflict record that a plan stores for the row `id`, if it stores one.
+fn planned_conflict<'a>(
+    conflicts: &'a BTreeMap<RowId, Option<Conflict>>,
+    id: &RowId,
+) -> Option<&'a Conflict> {
+    conflicts.get(id)?.as_ref()
 }
 
 /// Returns true if storing the replicated `row` would overwrite or alter a row that was edited
@@ -235,9 +253,9 @@ fn overwrites_local_row(
     merged_ids: &BTreeSet<RowId>,
     row: &CopiedRow,
 ) -> bool {
-    let is_replaced = |id: &RowId| match conflicts.get(id) {
-        Some(Some(conflict)) => conflict.kind == ConflictKind::Replaced,
-        _ => false,
+    let is_replaced = |id: &RowId| {
+        planned_conflict(conflicts, id)
+            .is_some_and(|conflict| conflict.kind == ConflictKind::Replaced)
     };
     if is_replaced(&row.id()) {
         return true;
@@ -278,16 +296,17 @@ fn deleted_intentions<'a>(
     let copies = context.view.copies();
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
-        // The source's responses can repeat old deletions of intentions, so skip those already
-        // received. The exception is an entry with a conflict, where we may have kept the
-        // intention. When the source changes that entry again, the new comparison must know of the
-        // deletion.
+        // The source's responses can repeat old deletions of intentions, so skip those that we have
+        // both received and recorded. The exception is an entry with a conflict, where we may have
+        // kept the intention. When the source changes that entry again, the new comparison must
+        // know of the deletion.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
             conflict.other.as_ref().map(|other| other.version) != source_version
         });
-        has_conflict_changed || !seen.knows(&entry, *write) || !copies.has_deleted(id)
+        let is_applied_here = || seen.knows(&entry, *write) && copies.has_deleted(id);
+        has_conflict_changed || !is_applied_here()
     });
     pending.map(|(id, _)| id).collect()
 }
@@ -550,7 +569,7 @@ impl Planner<'_> {
             // Replication leaves a key alone while a session in this datacenter has locked it. The
             // key is compared with the source datacenter's again once it is unlocked.
             (Some(copy), _) if is_locked(&copy.row) => return self.clear_conflict(id),
-            _ if self.is_dispensable(id, copy, source_row) => Verdict::Follow,
+            _ if self.can_follow_without_loss(id, copy, source_row) => Verdict::Follow,
             _ => self.comparison.verdict(&RowPair {
                 id,
                 copy,
@@ -562,6 +581,19 @@ impl Planner<'_> {
         // A discarded local row is saved in a conflict record, so that the operator can see what
         // was lost. An open conflict has already shown that row, so it is not reported twice.
         let unreported = if open_conflict.is_some() { None } else { copy };
+        self.carry_out(verdict, id, copy, source_row, unreported);
+    }
+
+    /// Adds the changes that `verdict` calls for to `self.plan`. `unreported` is the local row,
+    /// unless a conflict record has already shown it to the operator.
+    fn carry_out(
+        &mut self,
+        verdict: Verdict,
+        id: &RowId,
+        copy: Option<&VersionedRow>,
+        source_row: Option<&VersionedRow>,
+        unreported: Option<&VersionedRow>,
+    ) {
         match verdict {
             Verdict::Follow => self.follow(id, copy, source_row, None),
             // Overruling may discard a local edit, so save our old row for the operator to review.
@@ -600,7 +632,9 @@ impl Planner<'_> {
         let has_copy = merged.is_some();
         self.record_conflict(id, has_copy, source_row);
         let change = match (merged, copy.or(source_row)) {
-            (Some(row), Some(base)) => RowChange::Merge(row, self.branch_off(base, source_row)),
+            (Some(row), Some(base)) => {
+                RowChange::Merge(row, self.version_of_kept_row(base, source_row))
+            }
             _ => RowChange::Delete(id.clone()),
         };
         self.plan.rows.push(change);
@@ -609,7 +643,7 @@ impl Planner<'_> {
     /// Returns true in the special cases where we accept the source's state of a row
     /// without comparing versions or reporting a conflict. In these cases, nothing of value can be
     /// lost here. For example, our anonymous token may be overwritten if it grants nothing.
-    fn is_dispensable(
+    fn can_follow_without_loss(
         &self,
         id: &RowId,
         copy: Option<&VersionedRow>,
@@ -689,6 +723,7 @@ impl Planner<'_> {
         }
         let conflict = replaced.map(|row| Conflict {
             kind: ConflictKind::Replaced,
+            // In this kind of conflict, `other` is our discarded row, not the source's.
             other: Some(row),
         });
         self.set_conflict(id, conflict);
@@ -699,7 +734,7 @@ impl Planner<'_> {
     fn keep(&mut self, id: &RowId, copy: Option<&VersionedRow>, source_row: Option<&VersionedRow>) {
         self.record_conflict(id, copy.is_some(), source_row);
         let Some(copy) = copy else { return };
-        let version = self.branch_off(copy, source_row);
+        let version = self.version_of_kept_row(copy, source_row);
         if version != copy.version {
             self.plan.rows.push(RowChange::Confirm(id.clone(), version));
         }
@@ -711,7 +746,11 @@ impl Planner<'_> {
     /// take our row for a later edit of the rejected write, and overwrite their rows with ours. So
     /// our version gets a new `branch` number, and rows with different numbers count as
     /// conflicting.
-    fn branch_off(&self, kept: &VersionedRow, source_row: Option<&VersionedRow>) -> RowVersion {
+    fn version_of_kept_row(
+        &self,
+        kept: &VersionedRow,
+        source_row: Option<&VersionedRow>,
+    ) -> RowVersion {
         let branch = kept.version.branch;
         let Comparison {
             relation,
@@ -725,9 +764,9 @@ impl Planner<'_> {
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // The source's row is missing, or is on another branch. A row that has already branched
-            // does so again if the source knows of writes that we do not, because one of them could
-            // be a change to this row.
+            // The source's row is missing, or is on another branch. A row without a branch number
+            // needs one to show that it was kept. A row that has one needs a new one if the source
+            // knows of writes that we do not, because one of them could be a change to this row.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();

@@ -1,13 +1,13 @@
-//! The decisions behind `operator promote`: its obstacles, and the writes that move the primary.
+//! The decisions behind `operator promote`. `check` and `compare` find obstacles. Then `claim`
+//! announces it, `follow` records it, `catch_up` fetches changes, and `take_over` completes it.
 //!
-//! If the old primary answers, it gives up its rows first, and the new primary takes over once it
-//! has the last change. There is thus never more than one owner, and no write is lost. If the old
-//! primary is lost, the new one takes over at once. When the old one returns, it reports the rows
-//! that only it has as conflicts.
+//! In a *planned* promotion, the old primary answers and steps down first, so there are never two
+//! owners and no write is lost. A lost primary is replaced at once, and reports the rows that only
+//! it has as conflicts when it returns.
 //!
-//! To *copy* means to replicate, and a *peer* is another datacenter. A *scope* is a kind of
-//! replicated data: ACL objects or mesh entries. A *stream* is the replication of one scope, and
-//! its *cursor* is the position that it has reached in the other datacenter's log.
+//! To *copy* is to replicate, and a *peer* is another datacenter. The *owned scopes* are the data
+//! that the primary owns (ACLs, mesh entries), as far as enabled here. A *stream* replicates one
+//! scope, and its *cursor* is the position that it has reached in the source's log.
 
 use tribune_api::operator::copies::Promotion;
 use tribune_state::replication::{
@@ -57,7 +57,8 @@ pub fn check(
 
     // Token replication is off, or was turned on so recently that tokens are still missing.
     if context.settings.has_acl && context.has_only_some_tokens() {
-        report.obstacles.push(lacks_tokens(context));
+        let explanation = lacks_tokens(context);
+        report.obstacles.push(explanation);
     }
     add_disabled_features(context, peers, &mut report.obstacles);
 
@@ -68,17 +69,7 @@ pub fn check(
     add_differing_rows(context, is_planned, &mut report.obstacles);
 
     if is_planned && let Some(error) = copy_error {
-        report
-            .obstacles
-            .push(format!("{name} cannot copy from {previous}: {error}"));
-        // After the promotion, the old primary will replicate from us. If it has no replication
-        // token configured, it falls back on ours, which has just failed.
-        if error.is_about_token() && context.settings.has_acl {
-            report.obstacles.push(format!(
-                "{previous} cannot copy with the token of {name}, so it needs its own \
-                 acl.tokens.replication"
-            ));
-        }
+        add_copy_error(context, error, &mut report.obstacles);
     }
     if report.obstacles.is_empty() && is_planned && is_comparing(context) {
         report.obstacles.push(format!(
@@ -86,6 +77,21 @@ pub fn check(
         ));
     }
     report
+}
+
+/// Adds the obstacles to promotion that follow from a failure to replicate from the primary.
+fn add_copy_error(context: ServerContext<'_>, error: &CopyError, obstacles: &mut Vec<String>) {
+    let name = context.name();
+    let previous = context.primary();
+    obstacles.push(format!("{name} cannot copy from {previous}: {error}"));
+    // After the promotion, the old primary will replicate from us. If it has no replication token
+    // configured, it falls back on ours, which has just failed.
+    if error.is_about_token() && context.settings.has_acl {
+        obstacles.push(format!(
+            "{previous} cannot copy with the token of {name}, so it needs its own \
+             acl.tokens.replication"
+        ));
+    }
 }
 
 /// Adds an obstacle to promotion if ACLs are off here but used by another datacenter with the same
@@ -310,36 +316,44 @@ pub fn catch_up(
     // Becoming the primary ends the conflict records that would save such an edit. The operator
     // still learns of the difference, because `peer` reports it once it replicates from us.
     plan.spare_own_rows(context);
-    // `learned` records that we have all the writes of `peer`, so leave it empty if we skipped one
-    // to keep a local edit. Otherwise `peer` would take our row for a later edit and silently
-    // discard its own, instead of letting an operator choose.
-    let learned = if plan.skips_writes {
-        Some(Lineage::default())
-    } else {
-        plan.learned
-    };
-    let progress = CopyProgress {
-        // The cursor is a position in the old primary's log. `peer` may be a secondary with a log
-        // of its own, so store no position.
-        cursor: None,
-        learned,
-        upstream: Vec::new(),
-    };
+    let progress = catch_up_progress(plan.learned, plan.skips_writes);
     let mut parts = Parts::new(context, &query.scope);
     parts.add(plan.rows, PartEnd::Finish(progress));
     Ok(parts.commands)
 }
 
+/// Returns the replication progress to record after catching up with a peer. `peer_writes`
+/// summarizes the writes that the peer has.
+fn catch_up_progress(peer_writes: Option<Lineage>, skips_writes: bool) -> CopyProgress {
+    // If we skipped a write to keep a local edit, do not record that we have the peer's writes.
+    // Otherwise the peer would take our row for a later edit and silently discard its own, instead
+    // of letting an operator choose.
+    let no_writes = Lineage::default();
+    let learned = if skips_writes {
+        Some(no_writes)
+    } else {
+        peer_writes
+    };
+    CopyProgress {
+        // The cursor is a position in the old primary's log. The peer may be a secondary with a log
+        // of its own, so store no position.
+        cursor: None,
+        learned,
+        // This would list the datacenters from which our source replicates in turn.
+        upstream: Vec::new(),
+    }
+}
+
 /// Returns true if `cursor`, our position in another datacenter's log, has reached `target`.
 /// `query` is the request that returned `target`, and holds the cursor at that time.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
-    // Log indexes cannot be compared if the other datacenter has lost the end of its log and reused
-    // them. That cannot have happened within one `epoch`, which changes with each election or
-    // restore.
+    // Two log indexes can be compared only if they refer to the same log. That holds within one
+    // `epoch`, which changes with each election or restore. A position in the log of a different
+    // datacenter matches neither our epoch nor our era.
     //
-    // An `era` changes only with a restore or a recovery, so servers that start from old disk
-    // images can lose entries within it. A cursor that has moved since `query` proves that it
-    // refers to the log as it is now.
+    // An `era` changes only with a restore or a recovery. Servers that start from old disk images
+    // can lose entries within it, and reuse their indexes. But a cursor that has moved since
+    // `query` was set by a recent reply, so it refers to the log as it is now.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
     is_comparable && cursor.index >= target.index
@@ -381,10 +395,10 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     ownership.was_primary |= context.is_primary();
-    // If the first promotion that we hear of agrees with our `primary_datacenter` setting, record
-    // in `configured_in` that the setting is up to date as of that promotion. Otherwise the
-    // operator's next edit of the setting could look older than the latest promotion, and be
-    // ignored.
+    // `claim.term` counts promotions, and `configured_in` is that count when our
+    // `primary_datacenter` setting (`configured`) was last known to be current. If the first
+    // promotion that we hear of agrees with the setting, the setting is current. Without this
+    // record, the operator's next edit could look older than the latest promotion, and be ignored.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

@@ -59,8 +59,9 @@ pub struct OwnershipReconciler {
     /// The announcement of a new primary that the last survey of the other datacenters found, if
     /// any.
     found_claim: Option<Claim>,
-    /// The start of the limited time in which this datacenter tries to fetch the others' last
-    /// changes, or `None` if it is not becoming the primary.
+    /// When the takeover had its first survey, or was last blocked by an obstacle. `None` before
+    /// that survey, and outside a takeover. Waiting for the old primary and retrying to fetch
+    /// changes are both timed from here, so the wait can use up the time for retries.
     takeover_wait_since: Option<Duration>,
     /// The reason why this datacenter cannot become the primary, as a message for the operator.
     obstacle: Option<String>,
@@ -95,23 +96,23 @@ impl OwnershipReconciler {
             self.obstacle = None;
         }
 
-        let is_new_takeover = is_taking_over && self.takeover_wait_since.is_none();
         let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
         // Survey without backing off during a takeover. Client writes that need the primary are
         // delayed until it ends, and each of its steps waits for a survey.
-        let can_take_over = is_taking_over && self.obstacle.is_none();
-        let resets_backoff = !needs_survey || is_pool_new || can_take_over;
-        if resets_backoff {
+        let is_unblocked_takeover = is_taking_over && self.obstacle.is_none();
+        if !needs_survey || is_pool_new || is_unblocked_takeover {
             self.survey_pause = Duration::ZERO;
         }
 
-        let pause = self.survey_pause.max(SURVEY_PAUSE_MIN);
-        let is_due = match self.surveyed_at {
-            // After it starts, every server asks the other datacenters once who the primary is.
-            None => true,
-            Some(surveyed_at) => needs_survey && context.now >= surveyed_at + pause,
+        // The first survey after the server's start, and the first of a takeover, do not wait.
+        let Some(surveyed_at) = self.surveyed_at else {
+            return ReconcileStep::Survey;
         };
-        if is_due || is_new_takeover {
+        if is_taking_over && self.takeover_wait_since.is_none() {
+            return ReconcileStep::Survey;
+        }
+        let pause = self.survey_pause.max(SURVEY_PAUSE_MIN);
+        if needs_survey && context.now >= surveyed_at + pause {
             ReconcileStep::Survey
         } else {
             ReconcileStep::Idle
@@ -130,8 +131,8 @@ impl OwnershipReconciler {
             // A secondary that has just been set up must store its initial `primary_datacenter`
             // setting before it records a promotion. That setting probably names the old primary,
             // so if stored later, it would look like an operator's edit and switch us back.
-            let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
-            if !is_ready {
+            let has_stored_setting = context.view.copies().ownership().is_some();
+            if !has_stored_setting && !context.is_primary() {
                 return ReconcileStep::Idle;
             }
             return promotion::follow(context, claim)
@@ -197,6 +198,8 @@ impl OwnershipReconciler {
         if self.has_unrecorded_claim(context) || is_announcement_newer {
             return true;
         }
+        // A survey shows whether a secondary with ACL tokens of its own is a former primary, which
+        // must replicate them (see `resume_acl_replication`).
         context.is_leader && keeps_own_tokens(context)
     }
 
@@ -211,37 +214,22 @@ impl OwnershipReconciler {
             self.takeover_wait_since = Some(context.now);
         }
 
-        // If the old primary has not answered, wait a while, so that its latest writes are not lost
-        // when it is only briefly unreachable.
-        let is_promoted = is_promoted(context);
-        let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
-        let wait_max = if is_promoted {
+        if self.obstacle.is_some() || !context.is_leader || self.awaits_old_primary(context, peers)
+        {
+            return ReconcileStep::Idle;
+        }
+        ReconcileStep::CatchUp(catch_up_sources(context, peers))
+    }
+
+    /// Returns true while a takeover waits for the old primary to answer, so that its latest writes
+    /// are not lost when it is only briefly unreachable.
+    fn awaits_old_primary(&self, context: ServerContext<'_>, peers: &[Peer]) -> bool {
+        let wait_max = if is_promoted(context) {
             CATCH_UP_TIME_MAX
         } else {
             REJOIN_TIME
         };
-        let waits_for_primary =
-            is_primary_silent && self.is_takeover_younger_than(context, wait_max);
-        if self.obstacle.is_some() || !context.is_leader || waits_for_primary {
-            return ReconcileStep::Idle;
-        }
-
-        let mut sources: Vec<String> = answered(peers)
-            .filter(|(name, _)| *name == context.primary())
-            .map(|(name, _)| name.to_owned())
-            .collect();
-        // The other secondaries may have writes that we lack, so fetch from them too. That is
-        // unnecessary if `operator promote` has made the old primary step down, and we can still
-        // fetch all its writes.
-        let is_orderly_handover = is_promoted && !is_primary_silent;
-        if !is_orderly_handover {
-            for (name, status) in related_peers(context, peers) {
-                if name != context.primary() && status.is_in_step {
-                    sources.push(name.to_owned());
-                }
-            }
-        }
-        ReconcileStep::CatchUp(sources)
+        !has_primary_answered(context, peers) && self.is_takeover_younger_than(context, wait_max)
     }
 
     /// Returns true if the other datacenters have reported a new primary that is not recorded in
@@ -258,6 +246,30 @@ impl OwnershipReconciler {
     }
 }
 
+/// Returns the datacenters from which this one must fetch changes before it becomes the primary.
+fn catch_up_sources(context: ServerContext<'_>, peers: &[Peer]) -> Vec<String> {
+    let mut sources: Vec<String> = answered(peers)
+        .filter(|(name, _)| *name == context.primary())
+        .map(|(name, _)| name.to_owned())
+        .collect();
+    // The other secondaries may have writes that we lack, so fetch from them too. That is
+    // unnecessary if `operator promote` has made the old primary step down, and we can still fetch
+    // all its writes.
+    let is_orderly_handover = is_promoted(context) && has_primary_answered(context, peers);
+    if !is_orderly_handover {
+        for (name, status) in related_peers(context, peers) {
+            if name != context.primary() && status.is_in_step {
+                sources.push(name.to_owned());
+            }
+        }
+    }
+    sources
+}
+
+fn has_primary_answered(context: ServerContext<'_>, peers: &[Peer]) -> bool {
+    answered(peers).any(|(name, _)| name == context.primary())
+}
+
 /// True if the latest `operator promote` that is known here chose this datacenter as the new
 /// primary.
 fn is_promoted(context: ServerContext<'_>) -> bool {
@@ -269,8 +281,8 @@ fn is_promoted(context: ServerContext<'_>) -> bool {
 /// Returns a message for the operator if this datacenter should not become the primary, because it
 /// has not replicated all global tokens and another datacenter has.
 fn missing_tokens(context: ServerContext<'_>, peers: &[Peer]) -> Option<String> {
-    let lacks_tokens = context.settings.has_acl && context.has_only_some_tokens();
-    if !lacks_tokens || is_promoted(context) {
+    let may_miss_tokens = context.settings.has_acl && context.has_only_some_tokens();
+    if !may_miss_tokens || is_promoted(context) {
         return None;
     }
     let (other, _) = related_peers(context, peers).find(|(_, status)| status.has_all_tokens)?;
@@ -355,12 +367,14 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     if !context.is_leader {
         return None;
     }
-    if let Some(configured) = pending_majority_setting(context) {
-        return Some(context.reconcile(ownership_after_config_change(context, configured)));
+    if let Some(new_setting) = pending_majority_setting(context) {
+        let ownership = ownership_after_config_change(context, new_setting);
+        return Some(context.reconcile(ownership));
     }
     // `primary_datacenter` has not changed, but settings such as `kv_replication` may have changed
     // which data we should replicate.
-    let wanted = context.update(context.view.copies().ownership().cloned());
+    let stored_ownership = context.view.copies().ownership().cloned();
+    let wanted = context.update(stored_ownership);
     let current_streams = context
         .view
         .copies()
@@ -386,7 +400,8 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
     let is_outdated_setting = context.claim().is_some_and(|claim| {
         // After a single promotion, a setting that names a former primary can only mean that the
         // operator wants to switch back. After several, it may be an edit that was loaded late.
-        let has_several_promotions = claim.term > ownership.configured_in.saturating_add(1);
+        let promotions_since_last_edit = claim.term.saturating_sub(ownership.configured_in);
+        let has_several_promotions = promotions_since_last_edit > 1;
         has_several_promotions && claim.former.contains(configured)
     });
     configured.clone_into(&mut ownership.configured);

@@ -1,9 +1,10 @@
-//! Replicates rows from another datacenter during a rolling upgrade, while a server on either side
-//! is too old to record which writes it has seen. All rows are compared each time, and written
-//! with the commands that earlier versions know.
+//! Replicates rows from another datacenter, the *source*, during a rolling upgrade, while a server
+//! on either side is too old to record which writes it has seen. `plan` compares all rows each
+//! time, and writes the differences with the commands that earlier versions know.
 //!
-//! An *origin* is a value that identifies the cluster from which rows were copied. A *scope* is the
-//! set of rows that is copied: ACLs, configuration entries, or the keys under a prefix.
+//! A *scope* is the set of rows that is copied: configuration entries, the keys under a prefix, or
+//! ACLs (`Access` with global tokens, `Policies` without). An *origin* identifies the cluster from
+//! which rows were copied. Only keys need a record of it: ACLs and entries use replicated data.
 //!
 //! Invariant: rows are deleted or replaced only for the cluster that they were copied from. For
 //! keys, a restored source is assumed to be that cluster, because a restore may change its id.
@@ -145,42 +146,23 @@ fn record_origin(context: ServerContext<'_>, source: &str, prefix: &Key, origin:
     Command::Kv(KvCommand::Cas(set, index))
 }
 
-/// Compares all local rows in `scope` with the other datacenter's rows in `answer`, and returns
+/// Compares all local rows in `scope` with the source datacenter's rows in `answer`, and returns
 /// those that differ.
 fn differing_rows(
     context: ServerContext<'_>,
     scope: &CopyScope,
     answer: &EarlierRows,
 ) -> Result<Vec<Change>, CopyError> {
-    // Maps each id to the local row and the other datacenter's row.
+    // Maps each id to the local row and the source's row.
     let mut old_and_new = context
         .view
         .copied_rows(scope)
         .map(|local| (local.row.id(), (Some(local.row), None)))
         .collect_map();
-    for row in answer.rows.iter().filter(|row| !has_expired(context, row)) {
-        let id = row.id();
-        let is_secret_hidden = has_hidden_secret(row);
-        if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id)
-            && !should_copy_token(context, token)
-        {
-            // Treat a token that must not be replicated as if the primary did not have it. If we
-            // have replicated a token with this id before, ours will be deleted.
-            continue;
-        }
-        let replicates_all_tokens = !context.lacks_tokens();
-        if is_secret_hidden && replicates_all_tokens {
-            return Err(CopyError::HiddenSecrets);
-        }
-        let (_, new) = old_and_new.entry(id).or_default();
-        *new = if is_secret_hidden {
-            // Our replication token may not read secrets, so take the secret from our stored token
-            // with the same accessor id. If the primary has reused that id for a different token,
-            // the result is `None`, and our stored token is deleted.
-            with_secret(context, row)
-        } else {
-            Some(row.clone())
-        };
+    // A row that is filtered out counts as missing in the source, so our copy of it is deleted.
+    for row in answer.rows.iter().filter(|row| should_copy(context, row)) {
+        let (_, new) = old_and_new.entry(row.id()).or_default();
+        *new = row_to_store(context, row)?;
     }
 
     let changes = old_and_new
@@ -191,7 +173,40 @@ fn differing_rows(
         .collect())
 }
 
-/// Returns true if `token`, which was read from the primary datacenter, should be stored in this
+/// Returns true unless the source's `row` has expired, or is a token that we do not replicate.
+fn should_copy(context: ServerContext<'_>, row: &CopiedRow) -> bool {
+    if has_expired(context, row) {
+        return false;
+    }
+    match row {
+        CopiedRow::Acl(token) if token.kind() == AclKind::Token => {
+            should_copy_token(context, token)
+        }
+        _ => true,
+    }
+}
+
+/// Returns the source's `row` as we must store it. If the source has hidden a token's secret, the
+/// secret comes from our token with the same accessor id. If the source has reused that id for a
+/// different token, the result is `None`, and ours is deleted.
+///
+/// # Errors
+/// Fails if a secret is hidden while token replication is on, since no new token could be stored.
+fn row_to_store(
+    context: ServerContext<'_>,
+    row: &CopiedRow,
+) -> Result<Option<CopiedRow>, CopyError> {
+    if !has_hidden_secret(row) {
+        return Ok(Some(row.clone()));
+    }
+    let is_token_replication_on = !context.lacks_tokens();
+    if is_token_replication_on {
+        return Err(CopyError::HiddenSecrets);
+    }
+    Ok(with_secret(context, row))
+}
+
+/// Returns true if `token`, which was read from the source datacenter, should be stored in this
 /// one. It must be a global token, and must not have the same id as one of our datacenter-local
 /// tokens.
 fn should_copy_token(context: ServerContext<'_>, token: &AclRow) -> bool {
@@ -203,7 +218,7 @@ fn should_copy_token(context: ServerContext<'_>, token: &AclRow) -> bool {
     is_wanted && token.is_global()
 }
 
-/// Returns true if the local row (`change.old`) must be updated to match the other datacenter's row
+/// Returns true if the local row (`change.old`) must be updated to match the source's row
 /// (`change.new`). A key is left alone if a session has locked it in either datacenter.
 fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     let old = change.old.as_ref();
@@ -213,7 +228,7 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     }
     match (old, new) {
         (Some(old), Some(new)) => !old.has_content_of(new),
-        // Keep this datacenter's `initial_management` token although the primary lacks it, as the
+        // Keep this datacenter's `initial_management` token although the source lacks it, as the
         // older version of Tribune does. The token is deleted once the upgrade is complete.
         (Some(CopiedRow::Acl(old)), None) => {
             let initial_secret = context.settings.initial_management.expose();
@@ -243,8 +258,8 @@ fn loses_local_row(change: &Change) -> bool {
 enum CopyOrder {
     /// The anonymous token is written first, because its creation time identifies the cluster that
     /// our rows came from. If replication were interrupted before this token, the next attempt
-    /// would take the primary for an unrelated cluster, and refuse its deletions.
-    AnonymousToken(AclKind),
+    /// would take the source for an unrelated cluster, and refuse its deletions.
+    AnonymousToken,
     /// Any replicated ACL row other than the anonymous token. These rows are sorted by `AclKind`,
     /// so that a policy is stored before the roles and tokens that refer to it.
     OtherRow(AclKind),
@@ -264,14 +279,14 @@ fn access_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Comm
         });
     let mut changes: Vec<_> = changes.collect();
     changes.order_by_key(|change| match change {
-        CopyChange::Put(row) if row.id == ANONYMOUS_ID => CopyOrder::AnonymousToken(row.kind()),
+        CopyChange::Put(row) if row.id == ANONYMOUS_ID => CopyOrder::AnonymousToken,
         CopyChange::Put(row) => CopyOrder::OtherRow(row.kind()),
         CopyChange::Delete(..) => CopyOrder::Deletion,
     });
     let mut batches = batches(changes);
     if batches.is_empty() && !context.view.has_acl_copies() {
         // Nothing differs, but send an empty `AclCommand::Copy` anyway. Applying it records that
-        // this datacenter has replicated the primary's ACLs.
+        // this datacenter has replicated the source's ACLs.
         batches.push(Vec::new());
     }
     batches

@@ -87,16 +87,17 @@ pub enum SettleError {
 /// Returns the rows that an operator has selected in a request to resolve replication conflicts.
 /// The operator can list rows by name, or select all of them.
 ///
-/// If the operator wants the other datacenter's versions to win (`-keep=source`), tokens that this
-/// datacenter has revoked are left out. Otherwise, they would become valid again.
+/// With `-keep=source`, tokens that this datacenter has revoked are left out. Otherwise, they would
+/// become valid again.
 ///
 /// # Errors
-/// - A name in the request matches no conflict.
-/// - The caller may not write one of the rows.
-/// - The operator wants our versions to win and has listed no names, but the other datacenter has
-///   deleted one of the rows. Bringing a deleted row back must be requested explicitly.
-/// - The operator has used `-keep=source`, and has either named a revoked token or selected only
-///   revoked tokens.
+/// The first selected row that fails one of these checks decides the error:
+/// 1. The caller may not write the row.
+/// 2. With `-keep=source`, the row is a revoked token that the operator has named.
+/// 3. With `-keep=copy` and no names, the source has deleted the row, or its new rows cannot be
+///    told from deleted ones. Such rows must be requested explicitly.
+///
+/// After that, fails if a name matches no conflict, or if only revoked tokens were selected.
 pub fn choose(
     context: ServerContext<'_>,
     permissions: &Permissions,
@@ -108,24 +109,24 @@ pub fn choose(
     let mut chosen = BTreeSet::new();
     let mut unmatched_names: SortedSet<&String> = names.iter().collect();
     let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
-    let is_for_all = has_wildcard || names.is_empty();
+    let selects_all = has_wildcard || names.is_empty();
     // An empty list of names selects all rows, but may be an oversight. So with `-keep=copy`, extra
     // checks guard against overwriting the source's data by mistake. Selecting all rows explicitly,
     // with `*`, skips those checks.
-    let keeps_unnamed_rows = settlement.keep == Side::Copy && names.is_empty();
+    let guards_source = settlement.keep == Side::Copy && names.is_empty();
     // The error for a revoked token that was skipped. It is returned only if nothing else is left
     // to resolve.
     let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
-        let is_source_unrelated = keeps_unnamed_rows && may_be_promoted_early(context.view, scope);
+        let needs_row_names = guards_source && may_be_promoted_early(context.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
             // The operator's request may refer to a row either as `kind/name` or just by its name.
             // Accept both.
             let row_label = label(context, id, conflict);
             let (_, row_name) = kind_and_name(context.view, id, conflict);
             let is_named = names.contains(&row_label) || names.contains(&row_name);
-            if !is_for_all && !is_named {
+            if !selects_all && !is_named {
                 continue;
             }
             if let Some(need) = need(id, Access::Write) {
@@ -142,10 +143,10 @@ pub fn choose(
             }
             let is_deleted_by_source =
                 conflict.kind == ConflictKind::Replaced && context.view.copied_row(id).is_none();
-            if keeps_unnamed_rows && is_deleted_by_source {
+            if guards_source && is_deleted_by_source {
                 return Err(SettleError::Deleted(row_label));
             }
-            if is_source_unrelated {
+            if needs_row_names {
                 return Err(SettleError::Unrelated(stream.settings.source.clone()));
             }
             unmatched_names.retain(|name| **name != row_label && **name != row_name);
@@ -232,6 +233,7 @@ pub fn check_peer(
 ) -> Result<(), SettleError> {
     let copies = context.view.copies();
     let seen_here = copies.seen(scope);
+    // A peer with no writes in common with us cannot have continued the history of our rows.
     if !head.lineage.is_related_to(&seen_here) {
         return Ok(());
     }
@@ -242,8 +244,9 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // Each `epoch` is a part of some cluster's log in which `peer` is ahead of us. Skip the
-        // part that we are still replicating, because its writes have just not reached us yet.
+        // Each `epoch` is a part of some cluster's log, between two elections or restores, in which
+        // `peer` is ahead of us. Skip the part that we are still replicating, because its writes
+        // have just not reached us yet.
         if Some(epoch) == current_epoch {
             continue;
         }
@@ -291,12 +294,13 @@ pub fn check_source(
         // If both rows name the same `write` as their last change, there is no later change to
         // undo. Such rows can still differ, because a snapshot restore merges an ACL token that is
         // in use with the snapshot's version, and does not record that as a write.
-        let has_same_version = conflict.kind != ConflictKind::Replaced
+        let has_same_version = stored_side(conflict) == Side::Copy
             && conflict
                 .other
                 .as_ref()
                 .is_some_and(|other| other.version.changed == write);
-        let was_replicated_there = !head.is_own(write) && head.lineage.knows(id, write);
+        let is_written_by_source = head.is_own(write);
+        let was_replicated_there = !is_written_by_source && head.lineage.knows(id, write);
         if !has_same_version && was_replicated_there {
             return Err(SettleError::Superseded(
                 source.to_owned(),
@@ -371,9 +375,18 @@ fn local_version(
     id: &RowId,
     conflict: &Conflict,
 ) -> Option<VersionedRow> {
+    match stored_side(conflict) {
+        Side::Copy => context.view.copied_row(id),
+        Side::Source => conflict.other.clone(),
+    }
+}
+
+/// Returns whose version of a conflicting row is stored in this datacenter's tables. The version of
+/// the opposite side is in `conflict.other`.
+fn stored_side(conflict: &Conflict) -> Side {
     match conflict.kind {
-        ConflictKind::Replaced => conflict.other.clone(),
-        _ => context.view.copied_row(id),
+        ConflictKind::Replaced => Side::Source,
+        _ => Side::Copy,
     }
 }
 
@@ -444,6 +457,7 @@ fn with_free_name(
     if acl_row.token().is_some() {
         return row.clone();
     }
+    // Our tables include the rows replicated from the primary, so they show which names it uses.
     let name_holder = context.view.acl().conflicting_row(acl_row);
     let is_name_free =
         name_holder.is_none_or(|holder| chosen.contains(&RowId::acl(holder.kind(), &holder.id)));
@@ -469,16 +483,10 @@ pub fn check_entries(
     let mut adopted = Vec::new();
     for (id, conflict) in context.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
-        // `conflict.other` is the version that is not stored here: our old one if replication has
-        // `Replaced` it, and the primary's otherwise. Swap it in if it is the one that wins.
+        // `entries` holds the version that is stored here, and `conflict.other` the other one.
         let is_chosen = chosen.contains(id);
-        let is_other_ours = conflict.kind == ConflictKind::Replaced;
-        let other_wins = if is_chosen {
-            is_other_ours
-        } else {
-            !is_other_ours
-        };
-        if other_wins {
+        let winner = if is_chosen { Side::Copy } else { Side::Source };
+        if winner != stored_side(conflict) {
             entries.remove(key);
             if let Some(CopiedRow::Entry(row)) = conflict.other.as_ref().map(|other| &other.row) {
                 entries.put(EntryRow::clone(row));
@@ -523,8 +531,8 @@ pub fn for_copy(
             (ConflictKind::Replaced, ..) => {}
             (_, Side::Copy, _) => continue,
             (_, Side::Source, None) => changes.push(RowChange::Delete(id.clone())),
-            (_, Side::Source, Some(other)) => {
-                changes.push(RowChange::Put(other.row.clone(), other.version))
+            (_, Side::Source, Some(source_row)) => {
+                changes.push(RowChange::Put(source_row.row.clone(), source_row.version))
             }
         }
         let no_conflict = None;

@@ -63,6 +63,7 @@ pub(crate) struct RowPair<'a> {
     pub source: SourceState<'a>,
     /// The unresolved replication conflict for this row, if any. It was recorded when this
     /// datacenter last kept its own version instead of taking the source datacenter's.
+    /// Its field `other` is thus the source's row at that time.
     pub open_conflict: Option<&'a Conflict>,
 }
 
@@ -107,6 +108,9 @@ pub(crate) struct Comparison<'a> {
 
 impl Comparison<'_> {
     /// Decides what to do with a local row that differs from the row in the source datacenter.
+    ///
+    /// One `for_` function for each `SourceState` judges the row as a whole. For an entry with
+    /// intentions, an `adjust_` function then removes the single intentions that were deleted.
     pub fn verdict(&self, pair: &RowPair<'_>) -> Verdict {
         if self.is_ordinary_change(pair) {
             return Verdict::Follow;
@@ -192,6 +196,7 @@ impl Comparison<'_> {
         let verdict = if !is_later {
             self.for_conflicting_write(pair, theirs)
         } else if self.is_new(pair.id, theirs) {
+            // The source has seen our version and then written a new one, so we lose nothing.
             Verdict::Follow
         } else {
             // The source has seen our version, but holds an old one that we already knew, so it
@@ -200,10 +205,11 @@ impl Comparison<'_> {
             Verdict::Overrule
         };
         // Intentions that were deleted here normally must not come back, but an operator who
-        // resolves a conflict by editing the source's entry may want them back. In an incremental
-        // reply, a row gets here only if its conflict was already reported. So an edit that is not
-        // based on our version counts as such a resolution.
-        let applies_local_deletions = is_later || !self.is_incremental;
+        // resolves a conflict by editing the source's entry may want them back. An edit that is not
+        // based on our version counts as such a resolution if it is in an incremental reply. There,
+        // `is_ordinary_change` has already accepted every row without a reported conflict.
+        let resolves_conflict = self.is_incremental && !is_later;
+        let applies_local_deletions = !resolves_conflict;
         self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
     }
 
@@ -280,6 +286,7 @@ impl Comparison<'_> {
             return Verdict::Keep;
         }
         match pair.open_conflict {
+            // A new name or description does not choose between the two sets of permissions.
             Some(conflict) if only_relabels(conflict, source_row, pair.copy) => Verdict::Keep,
             // A conflict was reported for this row, and the row has since been written again in the
             // source datacenter. Assume that the operator did so to resolve the conflict, and
@@ -312,9 +319,11 @@ impl Comparison<'_> {
             };
         }
 
-        let has_intentions_from_source =
+        // Intentions in an entry that the source once had are reconsidered even after an old
+        // deletion, because keeping one that allows something could grant access.
+        let is_intentions_entry_known_to_source =
             intentions_entry(pair.copy).is_some() && self.source_has_seen_creation(pair);
-        if is_new_deletion || has_intentions_from_source {
+        if is_new_deletion || is_intentions_entry_known_to_source {
             return self.for_conflicting_deletion(pair);
         }
         Verdict::Keep
@@ -383,6 +392,8 @@ impl Comparison<'_> {
                 intentions_entry(previous_row),
             ));
         }
+        // Drop the intentions that allow something, but keep our `deny` intentions. Dropping those
+        // too could let in callers that an operator has blocked.
         Verdict::Merge(merge::only_denies(copy_entry))
     }
 
@@ -515,12 +526,14 @@ fn only_relabels(
         return false;
     };
     !after.has_content_of(before)
-        && has_same_details(after, before)
-        && !has_same_details(after, copy)
+        && has_same_permissions(after, before)
+        && !has_same_permissions(after, copy)
 }
 
-/// Returns true if two ACL rows have the same content, apart from their names and descriptions.
-fn has_same_details(row: &AclRow, other: &AclRow) -> bool {
+/// Returns true if two ACL rows have the same `details`, which is all of their content apart from
+/// their ids, names and descriptions. That is so if giving `row` the details of `other` changes
+/// nothing.
+fn has_same_permissions(row: &AclRow, other: &AclRow) -> bool {
     let with_other_details = AclRow {
         details: other.details.clone(),
         ..row.clone()

@@ -86,9 +86,9 @@ pub(crate) fn on_push_pull_due(state: &mut State) {
     }
 }
 
-/// Returns true if this node still has to learn who is in the pool, and is not already asking
-/// another node for its member list. A TCP connection that only checks for a duplicate node name
-/// does not count as asking.
+/// Returns true if this node has not received a member list yet, and should ask for one now. It
+/// waits while a TCP exchange is open, even a probe, unless that exchange only checks for a
+/// duplicate node name.
 pub(crate) fn needs_pool(state: &State) -> bool {
     if state.exchanges.has_joined {
         return false;
@@ -203,13 +203,17 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
     }
 }
 
-/// Decodes and applies a reply. Returns the sender's name if the reply is another node's state, and
-/// `None` for any other valid reply, such as an ack. Only a join uses the name.
-fn read_reply(
-    state: &mut State,
-    purpose: &Purpose,
-    bytes: &[u8],
-) -> Result<Option<NodeName>, String> {
+/// What a valid reply to one of this node's TCP requests contained.
+enum Reply {
+    /// The state of the other node with this name.
+    StateOf(NodeName),
+    /// Something else, such as an ack, or this node's own state.
+    Other,
+}
+
+/// Decodes and applies the reply to a TCP request. The error is the reason, in words, why the reply
+/// is invalid or why either side refuses the other.
+fn read_reply(state: &mut State, purpose: &Purpose, bytes: &[u8]) -> Result<Reply, String> {
     let is_request = false;
     let message = state
         .envelope
@@ -219,7 +223,7 @@ fn read_reply(
         StreamMessage::Error(text) => Err(format!("the node refuses: {text}")),
         StreamMessage::Ack(sequence) => {
             probes::on_stream_ack(state, sequence);
-            Ok(None)
+            Ok(Reply::Other)
         }
         StreamMessage::PushPull(reply) => {
             let partner = partner_of(state, &reply);
@@ -229,23 +233,22 @@ fn read_reply(
             reclaim_own_name(state, &reply);
             merge(state, &reply, Topic::OldLiveness).map_err(|error| error.to_string())?;
             if partner.is_some() {
-                mark_joined(state);
+                mark_pool_known(state);
             }
-            Ok(partner)
+            Ok(partner.map_or(Reply::Other, Reply::StateOf))
         }
-        StreamMessage::Ping(_) | StreamMessage::User(_) => Ok(None),
+        StreamMessage::Ping(_) | StreamMessage::User(_) => Ok(Reply::Other),
     }
 }
 
-/// Records the result for one address of a join. `result` has the name of the node that answered,
-/// or `None` if the reply was not another node's state.
+/// Records the result for one address of a join.
 fn on_join_reply(
     state: &mut State,
     id: JoinId,
     address: SocketAddr,
-    result: Result<Option<NodeName>, String>,
+    result: Result<Reply, String>,
 ) {
-    let has_reached_partner = matches!(result, Ok(Some(_)));
+    let has_reached_partner = matches!(result, Ok(Reply::StateOf(_)));
     if has_reached_partner {
         members::spread_join_intent(state);
         state.start_timer(Timer::PushPull, COMPARE_AFTER_JOIN);
@@ -253,8 +256,8 @@ fn on_join_reply(
     if let Some(join) = state.exchanges.joins.get_mut(&id) {
         join.waiting -= 1;
         match result {
-            Ok(Some(partner)) => join.result.reached.push(partner),
-            Ok(None) => {}
+            Ok(Reply::StateOf(partner)) => join.result.reached.push(partner),
+            Ok(Reply::Other) => {}
             Err(reason) => join.result.failures.push((address.to_string(), reason)),
         }
     }
@@ -307,7 +310,9 @@ pub(crate) fn on_request(state: &mut State, from: SocketAddr, request: &[u8]) ->
     Some(seal_reply(state, reply))
 }
 
-/// Handles a request, and returns its encoded reply, or `None` if it gets none.
+/// Handles a TCP request, and returns its encoded reply, or `None` if it gets none. The error is
+/// for a request that cannot be decrypted or decoded. Refusing a valid request is an ordinary
+/// reply.
 fn answer(state: &mut State, bytes: &[u8]) -> Result<Option<Vec<u8>>, WireError> {
     let is_request = true;
     let message = state.envelope.open_stream(bytes, is_request)?.into_owned();
@@ -341,11 +346,11 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
     let reply = encode_own_state(state, request.is_join);
     merge(state, request, Topic::Liveness)?;
     // A sender that lists only itself has probably just started, and may be joining other nodes
-    // right now. So we do not count as joined yet, and a UDP packet from it normally makes us ask
+    // right now. So we do not know the pool yet, and a UDP packet from it normally makes us ask
     // for its member list again.
     let sender_knows_others = request.nodes.len() > 1;
     if sender_knows_others && partner_of(state, request).is_some() {
-        mark_joined(state);
+        mark_pool_known(state);
     }
     Ok(reply)
 }
@@ -372,7 +377,8 @@ fn encode_own_state(state: &State, is_join: bool) -> Vec<u8> {
     let mut nodes = Vec::new();
     let mut free_bytes = NODES_BYTES_MAX;
     for entry in std::iter::once(own_node).chain(others) {
-        let entry_bytes = NODE_BYTES + entry.node.node.len() + entry.node.meta.len();
+        let name = entry.node.node;
+        let entry_bytes = NODE_BYTES + name.len() + entry.node.meta.len();
         free_bytes = free_bytes.saturating_sub(entry_bytes);
         if free_bytes == 0 {
             break;
@@ -414,7 +420,7 @@ fn is_present(reported: Liveness) -> bool {
 
 /// Why a join was refused: a node in the other member list conflicts with one that we already know.
 #[derive(Debug, thiserror::Error)]
-enum JoinConflict {
+enum JoinRefusal {
     #[error("{name} has {tag}={value}, and {own_name} has {own_value}")]
     OtherValue {
         name: String,
@@ -435,7 +441,7 @@ enum JoinConflict {
 
 /// Checks that the new nodes in a join can be added to this pool. Their names must be unique, and
 /// their tags must satisfy `state.tag_rules`. Nodes that are already known are not checked.
-fn check_names_and_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
+fn check_names_and_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinRefusal> {
     let is_known = |name: &str| name == &*state.local.name || state.nodes.get(name).is_some();
     let new_nodes: Vec<(&str, Tags)> = other
         .nodes
@@ -471,7 +477,7 @@ fn check_shared_tag(
     state: &State,
     tag: &'static str,
     new_nodes: &[(&str, Tags)],
-) -> Result<(), JoinConflict> {
+) -> Result<(), JoinRefusal> {
     let Some(own_value) = state.local.tags.get(tag) else {
         return Ok(());
     };
@@ -479,7 +485,7 @@ fn check_shared_tag(
         if let Some(value) = tags.get(tag)
             && value != own_value
         {
-            return Err(JoinConflict::OtherValue {
+            return Err(JoinRefusal::OtherValue {
                 name: (*name).to_owned(),
                 tag,
                 value: value.to_owned(),
@@ -496,14 +502,14 @@ fn check_shared_tag(
 fn check_unique_names(
     known_nodes: &[(&NodeName, &Tags)],
     new_nodes: &[(&str, Tags)],
-) -> Result<(), JoinConflict> {
+) -> Result<(), JoinRefusal> {
     let known_names: SortedMap<String, &NodeName> = known_nodes
         .iter()
         .map(|(name, _)| (name.to_lowercase(), *name))
         .collect();
     for (name, _) in new_nodes {
         if let Some(known) = known_names.get(&name.to_lowercase()) {
-            return Err(JoinConflict::SameName {
+            return Err(JoinRefusal::SameName {
                 name: (*name).to_owned(),
                 known: known.to_string(),
             });
@@ -518,7 +524,7 @@ fn check_unique_tag(
     tag: &'static str,
     known_nodes: &[(&NodeName, &Tags)],
     new_nodes: &[(&str, Tags)],
-) -> Result<(), JoinConflict> {
+) -> Result<(), JoinRefusal> {
     let holders: SortedMap<&str, &NodeName> = known_nodes
         .iter()
         .filter_map(|(name, tags)| Some((tags.get(tag)?, *name)))
@@ -527,7 +533,7 @@ fn check_unique_tag(
         if let Some(value) = tags.get(tag)
             && let Some(holder) = holders.get(value)
         {
-            return Err(JoinConflict::SameValue {
+            return Err(JoinRefusal::SameValue {
                 name: (*name).to_owned(),
                 tag,
                 holder: holder.to_string(),
@@ -540,10 +546,10 @@ fn check_unique_tag(
 /// Handles a push/pull reply that lists our own name with an address that is not ours. That may be
 /// our address from before a restart, or belong to a different node with the same name.
 ///
-/// We announce ourselves with a higher incarnation than the listed one. The other members accept
-/// our address once they see that nothing answers at the listed address. As long as a node does
-/// answer there, they ignore us. We emit `Effect::NameHolder`, so that the agent can warn about
-/// that.
+/// Unless our incarnation is already later than the listed one, we raise it and announce ourselves.
+/// The other members accept our address once they see that nothing answers at the listed address.
+/// As long as a node does answer there, they ignore us. We emit `Effect::NameHolder`, so that the
+/// agent can warn about that.
 fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
     let own_entry = reply
         .nodes
@@ -613,9 +619,10 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
     members::merge(state, &user_state)
 }
 
-/// Records that this node has received another node's full state. The first call also emits
-/// `Effect::KnowsPool`.
-fn mark_joined(state: &mut State) {
+/// Records that this node has received another node's member list, through a join or some other
+/// exchange. The first call emits `Effect::KnowsPool`. This is independent of `Effect::Joined`,
+/// which reports the end of one call of `join`, even a failed one.
+fn mark_pool_known(state: &mut State) {
     if !state.exchanges.has_joined {
         state.exchanges.has_joined = true;
         state.effects.push(Effect::KnowsPool);

@@ -1,11 +1,11 @@
 //! The rules of SWIM that decide which claim about a node counts: alive, suspect or dead.
 //!
 //! Every claim carries an incarnation number of the node that it is about. Only that node raises
-//! the number, in order to refute a claim. A newer claim therefore replaces an older one on all
-//! nodes, in whatever order the two arrive.
+//! the number, to refute a claim. So a newer claim replaces an older one, whichever arrives first.
 //!
-//! An "accusation" claims that a node is suspect or dead. A suspect that does not refute it in time
-//! is declared dead. A node is "gone" once it is dead or has left.
+//! An "accusation" claims that a node is suspect or dead. `suspect` sets the node's state, its
+//! `suspicion` and a timer. `on_alive` and `on_dead` reset all three. If the timer fires first,
+//! `on_suspicion_over` declares the node dead. A node is "gone" once it is dead or has left.
 //!
 //! Source: Das, Gupta, Motivala, "SWIM", 2002, section 4.2.
 
@@ -61,6 +61,7 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
             !is_later(alive.incarnation, node.incarnation)
         }
         // The known node has failed or left, so a node at another address may take over its name.
+        // That may be a different node, so its incarnation is not checked.
         Some(node) if node.is_gone() => false,
         Some(_) => return on_new_address(state, alive),
     };
@@ -68,6 +69,7 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
         return;
     }
 
+    // `set_alive` also drops the node's suspicion, which leaves only its timer to clear.
     let name = state.nodes.set_alive(alive, &mut state.rng);
     state.timers.clear(&Timer::Suspicion(name.clone()));
     reschedule_suspicions(state);
@@ -286,10 +288,12 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
         .as_ref()
         .is_some_and(|suspicion| suspicion.has_other_accuser(&from));
     on_dead(state, &accusation);
-    if !is_confirmed && state.nodes.get(name).is_some_and(Node::is_gone) {
+    // If `on_dead` gave the name to a node at a new address, that node must not be suspected.
+    let is_still_gone = state.nodes.get(name).is_some_and(Node::is_gone);
+    if !is_confirmed && is_still_gone {
         // No other node has confirmed the suspicion, so the fault may lie with our own network.
-        // Tell the others only that we suspect the node, which gives it time to refute that. This
-        // replaces the dead message that `on_dead` has just queued.
+        // Tell the others only that we suspect the node, which gives it time to refute that. The
+        // queue keeps one such message per node, so this replaces the dead message from `on_dead`.
         spread(state, &Message::Suspect(accusation));
     }
 }
@@ -326,6 +330,14 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     node.incarnation = accusation.incarnation;
     node.suspicion = None;
     let name_claim = node.name_claim.take();
+    declare_gone(state, accusation, has_left);
+    if let Some(claim) = name_claim {
+        accept_name_claim(state, &claim);
+    }
+}
+
+/// Records that the accused node has failed or left, and tells the pool.
+fn declare_gone(state: &mut State, accusation: &Accusation<'_>, has_left: bool) {
     let new_state = if has_left {
         NodeState::Left
     } else {
@@ -341,11 +353,12 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     if state.nodes.present_count() == 0 {
         members::schedule_reconnect(state);
     }
+}
 
-    // The node that had this name has failed or left. If another node recently announced the same
-    // name from a different address, accept that announcement.
-    if let Some(claim) = name_claim
-        && state.now < claim.received_at + NAME_CLAIM_AGE_MAX
+/// Gives the name of a node that has just failed or left to the node that announced it from another
+/// address, unless that announcement is too old.
+fn accept_name_claim(state: &mut State, claim: &NameClaim) {
+    if state.now < claim.received_at + NAME_CLAIM_AGE_MAX
         && let Ok(Message::Alive(alive)) = Message::decode(&claim.message)
     {
         on_alive(state, &alive, Topic::Liveness);

@@ -1,10 +1,11 @@
-//! Decides which CA certificates are sent along with a leaf certificate after the root has been
-//! rotated, or after another datacenter has become the primary.
+//! Decides which CA certificates (the *chain*) are sent along with a leaf certificate.
 //!
-//! The primary datacenter owns the roots. A secondary datacenter signs with an intermediate
-//! certificate from the primary. After a rotation, a *cross-signature* (the new root, signed by the
-//! old one) lets those who trust only the old root verify new leaves. A *promotion* makes a
-//! secondary the primary. Its new root has no such link for CA certificates.
+//! The primary datacenter owns the roots. After a rotation, a *cross-signature* (the new root,
+//! signed by the old one) lets those who trust only the old root verify new leaves. The primary's
+//! chain is its cross-signatures. A secondary's chain starts with an intermediate from the primary.
+//!
+//! A *promotion* makes a secondary the primary. Its new root links to older ones only through its
+//! former intermediate, which may not sign CAs. So only those who have that root accept its CAs.
 //!
 //! Invariant: a new leaf chains to a root that every datacenter trusts, even one that is cut off.
 
@@ -45,6 +46,7 @@ pub fn plan_rotation(
     cross_signature: String,
 ) -> Result<String, LaggingDatacenters> {
     // The chain lists the cross-signed certificate of each rotation, newest first.
+    // `own` holds this datacenter's own roots, even in a secondary.
     let own = Trust::of_own_roots(context.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
@@ -103,12 +105,11 @@ fn lagging_datacenters(
 
 /// Checks that a secondary datacenter can safely rotate its CA key. The new key needs a new
 /// intermediate certificate from the primary's active root, and all other datacenters must be able
-/// to verify it. Those that lack that root can do so through its cross-signature, unless the root
-/// was created in a promotion.
+/// to verify it. They can if they have that root, or if it is an ordinary, cross-signed root.
 ///
 /// # Errors
-/// Fails if another datacenter has not confirmed receiving the primary's active root, unless we
-/// know that the root was not created in a promotion.
+/// Fails if the primary's active root may be from a promotion, and another datacenter has yet to
+/// confirm receiving it.
 pub fn check_new_key(
     context: CaContext<'_>,
     received: PrimaryReport<'_>,
@@ -119,11 +120,11 @@ pub fn check_new_key(
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
-    let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(context, root));
+    let is_known_ordinary_root = primary_root.is_some_and(|root| !is_from_promotion(context, root));
     // Our own datacenter does not count as lagging, because the primary sends us the root along
     // with the intermediate.
     let lagging = received.report.lagging_except(received.secondary);
-    if leads_to_earlier_roots || lagging.is_empty() {
+    if is_known_ordinary_root || lagging.is_empty() {
         return Ok(());
     }
     Err(LaggingDatacenters(lagging))
@@ -149,12 +150,13 @@ pub fn reusable_chain(
     let signer = chain
         .first()
         .filter(|pem| can_sign(context, own_root, pem))?;
-    // The roots that are stored in our Raft state may be older than the primary's current ones.
+    // `stored_trust` is the copy of the primary's roots in our Raft state. It may be older than
+    // `primary_trust`, which holds the primary's current ones.
     let stored_trust = context.view.trust();
-    let has_primary_root = stored_trust
+    let is_stored_root_current = stored_trust
         .active()
         .is_some_and(|root| root.id == primary_root.id);
-    if has_primary_root && context.is_issued_by(signer, primary_root) {
+    if is_stored_root_current && context.is_issued_by(signer, primary_root) {
         return Some(chain_for_intermediate(
             context,
             signer.clone(),
@@ -162,20 +164,21 @@ pub fn reusable_chain(
         ));
     }
 
-    // Give a root from a promotion time to reach every datacenter.
-    let root_issued_at_s = made_at_s(primary_root.not_before_s);
-    let age_s = context.now_s.saturating_sub(root_issued_at_s);
-    let half_leaf_life_s = (context.service_life / 2).as_secs().cast_signed();
-    let is_new = age_s < half_leaf_life_s;
-    let must_wait = is_from_promotion(context, primary_root) && (is_new || is_awaited);
+    let must_wait = must_wait_for_root(context, primary_root, is_awaited);
     let is_old_chain_trusted = chain
         .iter()
         .any(|pem| issuer(context, pem, primary_trust).is_some());
-    if must_wait && is_old_chain_trusted {
-        Some(chain)
-    } else {
-        None
-    }
+    (must_wait && is_old_chain_trusted).then_some(chain)
+}
+
+/// Returns true if `root` is from a promotion, and needs more time to reach every datacenter.
+/// `is_awaited` is true if some datacenter may still lack the root.
+fn must_wait_for_root(context: CaContext<'_>, root: &PublicCaRoot, is_awaited: bool) -> bool {
+    // `made_at_s` undoes the backdating with which the CA allows for clock skew.
+    let age_s = context.now_s.saturating_sub(made_at_s(root.not_before_s));
+    let half_leaf_life_s = (context.service_life / 2).as_secs().cast_signed();
+    let is_new = age_s < half_leaf_life_s;
+    is_from_promotion(context, root) && (is_new || is_awaited)
 }
 
 /// Returns true if this secondary datacenter's intermediate CA certificate was issued by the
@@ -203,6 +206,8 @@ pub fn chain_for_intermediate(
     let is_root_from_promotion = primary_trust
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
+    // The link from a promotion's root to older roots is not valid for a CA below that root, so it
+    // is left out.
     if !is_root_from_promotion {
         chain.extend(primary_trust.chain.iter().cloned());
     }

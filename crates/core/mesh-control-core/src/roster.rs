@@ -70,7 +70,9 @@ struct Member {
     /// When this proxy last disconnected from the agent. If it has not done so since the agent
     /// started, this is when the agent loaded or created its record.
     disconnected_at_s: u64,
-    /// Until this time, a disconnected proxy is expected to reconnect, and keeps its port.
+    /// Until this time, a disconnected proxy keeps its port and is not forgotten. This does not
+    /// delay the report that the proxy is outdated, which after a restart of the agent comes
+    /// sooner.
     expected_until_s: u64,
     /// True if the proxy may have lacked the latest configuration when it disconnected. The agent
     /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
@@ -90,6 +92,7 @@ impl ConnectionId {
 
 #[derive(Debug)]
 struct Connection {
+    /// The digest of the ACL token with which this connection was opened.
     token: [u8; 32],
     /// False if the proxy runs a version of Tribune that does not acknowledge the configurations
     /// that it receives.
@@ -99,7 +102,7 @@ struct Connection {
     unconfirmed_since_s: Option<u64>,
     /// The error that the proxy reported with its last acknowledgment, if it could not apply part
     /// of its configuration.
-    fault: Option<String>,
+    apply_error: Option<String>,
     /// The time of the proxy's last heartbeat. Some proxies send no heartbeats: Envoy, older
     /// versions of Tribune's proxy, and sidecars that run inside the agent's own process.
     alive_at_s: Option<u64>,
@@ -260,7 +263,7 @@ impl Roster {
             confirms_plans,
             status: status.clone(),
             unconfirmed_since_s: None,
-            fault: None,
+            apply_error: None,
             alive_at_s: None,
             confirmed_version: None,
         };
@@ -344,8 +347,14 @@ impl Roster {
         let old_status = std::mem::replace(&mut connection.status, status.clone());
         self.index
             .insert(connection.index_keys(connection_id), &proxy.id);
-        // `renew` stores the registration and the token, and returns true if either is new.
-        let has_new_record = !status.is_revoked && record.renew(proxy, connection.token, status);
+
+        // The record shows what the proxy has done with a valid token, which lets it reconnect
+        // after a revocation. So it is not updated while the token is revoked.
+        let has_new_record = if status.is_revoked {
+            false
+        } else {
+            record.renew(proxy, connection.token, status)
+        };
         let is_same_apart_from_version = *status
             == UpdaterStatus {
                 version: status.version,
@@ -368,15 +377,21 @@ impl Roster {
         });
         let mut has_changed = false;
         for (id, proxy) in self.index.with_version(version) {
-            let found = find_connection(&mut self.members, &proxy, id);
-            if let Some(connection) = found.filter(|found| found.status.version == version) {
-                has_changed |= connection.fault != fault || connection.is_overdue(now_s);
-                self.index.remove(connection.index_keys(id));
-                connection.unconfirmed_since_s = None;
-                connection.confirmed_version = Some(version);
-                connection.fault.clone_from(&fault);
-                self.index.insert(connection.index_keys(id), &proxy);
+            let Some(connection) = find_connection(&mut self.members, &proxy, id) else {
+                continue;
+            };
+            // The index also finds a connection by the version that it acknowledged last. Only the
+            // version that was sent last can be acknowledged now.
+            if connection.status.version != version {
+                continue;
             }
+            has_changed |=
+                connection.apply_error != fault || connection.is_confirmation_overdue(now_s);
+            self.index.remove(connection.index_keys(id));
+            connection.unconfirmed_since_s = None;
+            connection.confirmed_version = Some(version);
+            connection.apply_error.clone_from(&fault);
+            self.index.insert(connection.index_keys(id), &proxy);
         }
         has_changed
     }
@@ -581,8 +596,8 @@ impl Member {
     fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
         // Give a disconnected proxy `RETURN_S_MAX` seconds to reconnect before reporting it as
         // outdated, unless it already lacked the latest configuration when it disconnected.
-        let is_overdue = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
-        if self.connections.is_empty() && is_overdue {
+        let is_grace_over = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
+        if self.connections.is_empty() && is_grace_over {
             let since = calendar.timestamp(self.disconnected_at_s);
             let reason = format!("it has not been connected to its agent since {since}");
             return ProxyState {
@@ -624,7 +639,7 @@ impl Connection {
             .map(|since_s| since_s + CONFIRMATION_S_MAX)
     }
 
-    fn is_overdue(&self, now_s: u64) -> bool {
+    fn is_confirmation_overdue(&self, now_s: u64) -> bool {
         self.due_s().is_some_and(|due_s| due_s <= now_s)
     }
 
@@ -662,10 +677,10 @@ impl Connection {
                 "{NOTE_HANGS}, and has given no sign of life since {since}"
             ));
         }
-        if let Some(fault) = &self.fault {
+        if let Some(fault) = &self.apply_error {
             return Some(format!("it cannot use a part of the current one: {fault}"));
         }
-        if !self.is_overdue(now_s) {
+        if !self.is_confirmation_overdue(now_s) {
             return None;
         }
         let since_s = self.unconfirmed_since_s?;

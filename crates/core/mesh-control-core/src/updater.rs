@@ -56,7 +56,10 @@ pub struct ProxyUpdater {
     /// True while the proxy's ACL token must be treated as revoked, even though it may still be
     /// valid. `Input::TokenWithdrawn` sets this.
     is_token_withdrawn: bool,
+    /// True once `Update::Revoked` was sent, until the proxy's token is accepted again.
     has_announced_revocation: bool,
+    /// True once `Update::Unregistered` was sent. That is needed only while there is no plan,
+    /// because a plan itself tells a deregistered proxy to drain.
     has_announced_deregistration: bool,
     status: UpdaterStatus,
     /// `Some` from when the proxy's complete plan did not fit into the agent's memory budget, until
@@ -68,12 +71,19 @@ pub struct ProxyUpdater {
 /// not fit into the memory budget.
 struct Shortage {
     error: OverBudget,
-    /// When the agent next tries to compute the proxy's complete plan, or `None` while that attempt
-    /// is in progress.
-    retry_at_s: Option<u64>,
+    phase: ShortagePhase,
 }
 
-/// The proxy or client to which a `ProxyUpdater` sends plan.
+/// What the agent computes for a proxy during a memory shortage.
+#[derive(Clone, Copy)]
+enum ShortagePhase {
+    /// Only intentions and certificates, until `retry_at_s`.
+    CutDown { retry_at_s: u64 },
+    /// The complete plan again. The shortage ends once the data for that has arrived.
+    Retrying,
+}
+
+/// The proxy or client to which a `ProxyUpdater` sends plans.
 #[derive(Clone, Debug)]
 pub enum Subject {
     Proxy(Box<Registration>),
@@ -207,7 +217,10 @@ impl ProxyUpdater {
     /// If the proxy's plan was cut down for lack of memory, returns when to try the
     /// complete plan again.
     fn retry_at_s(&self) -> Option<u64> {
-        self.shortage.as_ref()?.retry_at_s
+        match self.shortage.as_ref()?.phase {
+            ShortagePhase::CutDown { retry_at_s } => Some(retry_at_s),
+            ShortagePhase::Retrying => None,
+        }
     }
 
     /// Returns true while the proxy gets only intentions and certificates, because its complete
@@ -265,13 +278,15 @@ impl ProxyUpdater {
         });
         self.shortage = Some(Shortage {
             error,
-            retry_at_s: Some(now_s + SHORTAGE_RETRY_S),
+            phase: ShortagePhase::CutDown {
+                retry_at_s: now_s + SHORTAGE_RETRY_S,
+            },
         });
         self.plan = None;
         self.sent_plan = None;
         self.plan_bytes = 0;
-        // Compute the proxy's plan again. `step` leaves out the upstreams while `self.shortage` is
-        // set.
+        // Compute the proxy's plan again. `is_cut_down` is true now, so `step` leaves out the
+        // upstreams.
         effects.append(&mut self.step(Input::Wake, now_s));
     }
 
@@ -284,7 +299,8 @@ impl ProxyUpdater {
                 plan.deny_for_lack_of_memory();
                 self.plan = Some(Plan::clone(plan));
                 // `sent_plan` holds the real intentions, which the proxy will not receive now.
-                // Clear it, so that the agent sends them once memory is available again.
+                // Clear it, so that they count as new when `step` next computes them from the
+                // subscriptions.
                 self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
@@ -341,7 +357,7 @@ impl ProxyUpdater {
     fn start_retry_if_due(&mut self, now_s: u64) {
         let is_retry_due = self.retry_at_s().is_some_and(|at_s| at_s <= now_s);
         if is_retry_due && let Some(shortage) = &mut self.shortage {
-            shortage.retry_at_s = None;
+            shortage.phase = ShortagePhase::Retrying;
         }
     }
 
@@ -447,6 +463,8 @@ impl ProxyUpdater {
         if is_first_result && let Topic::Instances(source) = topic {
             updates.push(Update::Unavailable(source.clone()));
         }
+        // Forget the permissions of a token that is now denied. `authorization` would otherwise go
+        // on trusting them.
         if error.is_denial && *topic == Topic::Permissions {
             slot.reading = None;
         }
@@ -466,16 +484,16 @@ impl ProxyUpdater {
             Authorization::Revoked => self.status.is_revoked = true,
         }
         let forbidden_to_agent = if self.status.is_revoked {
-            self.plan_as_agent(updates)
+            self.plan_as_agent(updates).unwrap_or_default()
         } else {
-            None
+            Vec::new()
         };
         self.send_plan(updates);
         if !self.status.is_revoked {
             self.want_certificates_and_instances();
         }
 
-        let problem = self.current_problem(forbidden_to_agent.as_deref());
+        let problem = self.current_problem(&forbidden_to_agent);
         if problem != self.status.problem
             && let Some(reason) = &problem
         {
@@ -488,11 +506,11 @@ impl ProxyUpdater {
 
     /// Returns the reason why the proxy's plan may be out of date. `forbidden_to_agent`
     /// lists the services whose intentions the agent's own token may not read.
-    fn current_problem(&self, forbidden_to_agent: Option<&[String]>) -> Option<String> {
+    fn current_problem(&self, forbidden_to_agent: &[String]) -> Option<String> {
         if let Some(error) = self.subscriptions.plan_error() {
             return Some(error.text.clone());
         }
-        if let Some([name, ..]) = forbidden_to_agent {
+        if let Some(name) = forbidden_to_agent.first() {
             return Some(format!("it lacks service:read on {name:?}"));
         }
         let Shortage { error, .. } = self.shortage.as_ref()?;
@@ -588,17 +606,22 @@ impl ProxyUpdater {
     /// Stores the intentions in `new_plan`, the partial plan for a proxy whose token is revoked.
     /// `forbidden` lists the services whose intentions the agent's token could not read.
     fn store_intentions(&mut self, new_plan: Plan, forbidden: &[String]) {
-        match &mut self.plan {
+        let has_all_intentions = forbidden.is_empty();
+        let Some(plan) = &mut self.plan else {
+            // A plan without the `forbidden` services would make the proxy deny all their callers.
+            // Store none in that case, so that the proxy keeps the intentions that it already has.
+            if has_all_intentions {
+                self.plan = Some(new_plan);
+            }
+            return;
+        };
+        if plan.is_partial && has_all_intentions {
+            // The stored plan holds only intentions, so replacing it loses nothing.
+            *plan = new_plan;
+        } else {
             // Replacing the stored plan would lose settings such as upstreams, or the old
             // intentions of the `forbidden` services. So merge the new intentions into it.
-            Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
-                plan.take_intentions(&new_plan, forbidden);
-            }
-            // A plan without the `forbidden` services would make the proxy deny all their callers.
-            // Store none, so that the proxy keeps the intentions that it already has.
-            None if !forbidden.is_empty() => {}
-            // The stored plan is missing or holds only intentions, so replacing it loses nothing.
-            _ => self.plan = Some(new_plan),
+            plan.take_intentions(&new_plan, forbidden);
         }
     }
 

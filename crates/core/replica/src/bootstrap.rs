@@ -1,12 +1,13 @@
-//! Decides when a server without data starts a cluster, and when a new cluster is abandoned in
-//! favour of another. An empty disk can mean a new datacenter or a replaced machine, and a wrong
-//! guess creates a second cluster. So the server checks the gossip pool first.
+//! Decides when a server without data (a Raft log) starts a cluster, and when it abandons one. An
+//! empty disk can mean a new datacenter or a replaced machine, so `ClusterDiscovery` starts a
+//! cluster only if no server in the gossip pool has data, even one that is down. A server may still
+//! start one before it learns of the others, which `NewCluster` undoes.
 //!
-//! An empty server joins the existing cluster, and starts one only if no other server in the pool
-//! has data. If a server with data is alone or down, its operator decides what happens to the data.
-//! A server may still start a cluster before it has learned of the others.
+//! Agents gossip a `ClusterTag`: `Unknown` (no tag), `Empty` (no data), `New` (in a cluster that
+//! may be abandoned) or `Of` (in a *permanent* one). A *temporary* cluster lives only in memory.
+//!
 //! Invariants: a cluster that has user data, or is older than a few minutes, is never abandoned. A
-//! new cluster is abandoned only in favour of one that can no longer be abandoned itself.
+//! new cluster is abandoned only in favour of a permanent one.
 
 use std::time::Duration;
 
@@ -58,9 +59,10 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Ranks the reasons not to start a new cluster; only the one with the lowest rank is reported.
-    /// `HasLeader` comes first, because it shows that a working cluster exists, whatever state the
-    /// other servers are in.
+    /// Ranks the reasons not to start a new cluster, most important first. The rank decides among
+    /// the servers of the wanted cluster, or among all others if it has none. `HasLeader` comes
+    /// first, because it shows that a working cluster exists, whatever state the other servers are
+    /// in.
     fn rank(&self) -> u8 {
         match self {
             Obstacle::HasLeader(_) => 0,
@@ -160,13 +162,16 @@ impl ClusterDiscovery<'_> {
     /// might still belong to one, and its `Hello` would show that.
     fn needs_hello_from(&self, other: &PoolMember) -> bool {
         let is_live_server = other.is_server && other.status == PoolStatus::Alive;
-        if !is_live_server || other.cluster.cluster().is_some() {
+        if !is_live_server {
             return false;
         }
-        // Without a `cluster` gossip tag, only a `Hello` can show whether `other` has data, so wait
-        // without a limit. If the tag says that it has no data, a `Hello` would only confirm that,
-        // so wait only briefly.
-        other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
+        match other.cluster {
+            // Only a `Hello` can show whether `other` has data, so wait without a limit.
+            ClusterTag::Unknown => true,
+            // A `Hello` would only confirm that `other` has no data, so wait only briefly.
+            ClusterTag::Empty => self.now < JOIN_TIME_MAX,
+            ClusterTag::New(_) | ClusterTag::Of(_) => false,
+        }
     }
 
     /// Returns the cluster that this server should join. The server puts the result in its `Hello`
@@ -179,8 +184,9 @@ impl ClusterDiscovery<'_> {
         }
     }
 
-    /// Returns the id of the only cluster that may add this server as a member, or `None` if any
-    /// cluster may.
+    /// Returns the id of the only cluster that may add this server as a member. `None` lets every
+    /// cluster do so, either because there is none to prefer, or because `must_announce` sees no
+    /// risk.
     ///
     /// A server prefers the cluster that it belonged to before it lost its data. If it remembers
     /// none, `cluster_identity::choose` picks one of the clusters in the gossip pool.
@@ -210,8 +216,8 @@ impl ClusterDiscovery<'_> {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
             };
-            let is_persistent_server = other.is_server && !cluster.is_temporary;
-            cluster.id != wanted || is_persistent_server
+            let is_other_cluster = cluster.id != wanted;
+            is_other_cluster || is_server_with_data(other)
         })
     }
 }
@@ -219,11 +225,11 @@ impl ClusterDiscovery<'_> {
 /// True for a server that has not left the pool, and belongs to a cluster that persists its data,
 /// unlike an in-memory dev cluster.
 fn is_server_with_data(member: &PoolMember) -> bool {
-    let is_persistent = member
+    let has_data_on_disk = member
         .cluster
         .cluster()
         .is_some_and(|cluster| !cluster.is_temporary);
-    member.is_server && is_persistent && member.status != PoolStatus::Left
+    member.is_server && has_data_on_disk && member.status != PoolStatus::Left
 }
 
 /// Returns the reason why `server`, which already has data, keeps this server from starting a new

@@ -164,7 +164,8 @@ impl PoolCensus {
 /// - `None`: no mode was ever set.
 /// - `Serving`: the cluster was told to work normally.
 /// - `Standby`: writes are paused.
-/// - `Withdrawn`: writes are paused, and the cluster hides from Consul's agents.
+/// - `Withdrawn`: writes are paused, and the cluster hides from Consul's agents. This is the mode
+///   both while it waits to take over from Consul, and after a rollback to Consul.
 ///
 /// The cluster is *superseded* if clients may be using Consul's servers instead. Consul may then
 /// have newer data, so the cluster refuses reads that must not be stale.
@@ -192,9 +193,10 @@ impl ServingPolicy {
             && self.consul_quorum != ConsulQuorum::Electable
     }
 
-    /// True if clients may currently be using Consul's servers, and not this Tribune cluster. That
-    /// is the case before a migration from Consul, and after a rollback to Consul. Consul's servers
-    /// may then have newer data, and may grant locks that this cluster still shows as held.
+    /// True if clients may currently be using Consul's servers, and not this Tribune cluster:
+    /// either the cluster is withdrawn, or, whatever its mode, Consul's servers could elect a
+    /// leader. They may then have newer data, and may grant locks that this cluster still shows as
+    /// held.
     pub fn is_superseded(self) -> bool {
         self.mode == Some(Mode::Withdrawn) || self.consul_quorum == ConsulQuorum::Electable
     }
@@ -202,8 +204,8 @@ impl ServingPolicy {
     /// True once this cluster has taken over from Consul in a migration. Consul servers that are
     /// started again on their former machines must then be kept out of the gossip pool.
     ///
-    /// `mode` is `None` in a cluster that has never begun a migration, and `Withdrawn` while the
-    /// cluster waits to take over. The takeover sets it to `Serving`. `Standby`, which pauses
+    /// `mode` is `None` in a cluster that has never begun a migration, and `Withdrawn` before the
+    /// takeover or after a rollback. The takeover sets it to `Serving`. `Standby`, which pauses
     /// writes, counts as well, because a withdrawn cluster can reach it only by way of `Serving`.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
@@ -283,28 +285,40 @@ impl Candidate {
         if !policy.answers_consul_agents() {
             return false;
         }
-        let has_older_tribune_agents = !census.earlier_agents.is_empty();
         let has_begun_migration = self.mode.is_some();
         if has_begun_migration {
-            // Wait until this server has caught up with the leader. It may have missed that an
-            // operator has moved the agents back to Consul's servers.
-            let is_needed = self.serves_consul_agents || has_older_tribune_agents;
-            return self.is_current && is_needed;
+            self.offers_itself_after_migration_began(census)
+        } else {
+            self.offers_itself_without_migration(census)
         }
+    }
 
-        // A Consul server that sees the gossip tag `role=consul` on this server may add this server
-        // to its own Raft cluster. So the tag is only safe if the pool has no Consul server. A
-        // failed Consul server counts too, because it may come back until an operator removes it.
-        let has_no_consul_servers = census.consul_servers.is_empty();
+    /// Decides on the tag `role=consul` in a cluster that has taken over from Consul. The tag is
+    /// set whether or not one of Consul's clients is alive at the moment.
+    fn offers_itself_after_migration_began(self, census: &PoolCensus) -> bool {
+        let has_older_tribune_agents = !census.earlier_agents.is_empty();
+        let is_needed = self.serves_consul_agents || has_older_tribune_agents;
+        // Wait until this server has caught up with the leader. It may have missed that an operator
+        // has moved the agents back to Consul's servers.
+        is_needed && self.is_current
+    }
+
+    /// Decides on the tag `role=consul` in a cluster without a mode. The caller has checked that no
+    /// Consul server is alive, so those in `census` have failed.
+    fn offers_itself_without_migration(self, census: &PoolCensus) -> bool {
+        // A failed Consul server may come back until an operator removes it. If it then sees the
+        // tag `role=consul`, it may add this server to its own Raft cluster.
+        let may_consul_return = !census.consul_servers.is_empty();
+        let has_older_tribune_agents = !census.earlier_agents.is_empty();
         if has_older_tribune_agents {
-            // Servers of an older Tribune version may need this server's vote to elect a leader, so
-            // set the tag `role=consul` at once if the pool has no Consul server. Otherwise, wait
-            // until this server has caught up and knows whether a migration has begun.
-            return has_no_consul_servers || self.is_current;
+            // Older Tribune agents find a server only by the tag, and older servers may need this
+            // one's vote to elect a leader. So a failed Consul server only delays the tag, until
+            // this server has caught up and knows whether a migration has begun.
+            return !may_consul_return || self.is_current;
         }
 
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
-        is_needed && has_no_consul_servers && self.is_current
+        is_needed && !may_consul_return && self.is_current
     }
 }
 

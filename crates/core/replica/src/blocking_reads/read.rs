@@ -63,7 +63,7 @@ pub enum ReadStep<S> {
     AwaitCaughtUp(Duration),
     /// The read needs the leader to confirm that this server's state is current. Send
     /// [`crate::Input::Read`] with this encoded query to the replica, then pass the result to
-    /// [`ReadRequest::confirmed`].
+    /// [`ReadRequest::confirmed`]. Empty bytes ask only for confirmation, not for an answer.
     Confirm(Bytes),
     /// The blocking query has no new answer yet. Call [`ReadRequest::park`] to register it, so that
     /// a change wakes it.
@@ -105,21 +105,30 @@ impl ReadRequest {
 
         match self.read.consistency {
             Consistency::Default if is_current => self.try_answer(server, &view),
-            // Even a stale read goes to the leader if this server's disk cannot store new entries,
-            // or if it has not applied a write that it has confirmed: clients must see their own
-            // writes. `caught_up` only says that the server has caught up once since it started.
-            Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
-                self.ask_leader(server, &view)
-            }
-            // On a server that has just started, even a stale read waits until the server has
-            // caught up with the log. `Query::System` is exempt. Agents send it to learn the id of
-            // this server's cluster, and that id never changes.
-            Consistency::Stale if role.caught_up || self.query == Query::System => {
-                self.try_answer(server, &view)
-            }
-            Consistency::Stale => ReadStep::AwaitCaughtUp(server.now() + server.leader_wait()),
+            Consistency::Stale => self.begin_stale(server, &role, &view),
             _ => self.ask_leader(server, &view),
         }
+    }
+
+    /// Starts a read that accepts a stale answer, and so normally needs no leader.
+    fn begin_stale<S: ServerAccess>(
+        &mut self,
+        server: &S,
+        role: &Role,
+        view: &View,
+    ) -> ReadStep<S::Shared> {
+        // On a server that has just started, even a stale read waits until the server has caught up
+        // with the log once. `Query::System` is exempt. Agents send it to learn the id of this
+        // server's cluster, and that id never changes.
+        if !role.caught_up && self.query != Query::System {
+            return ReadStep::AwaitCaughtUp(server.now() + server.leader_wait());
+        }
+        // Even a stale read goes to the leader if this server's disk cannot store new entries, or
+        // if it has not applied a write that it has confirmed: clients must see their own writes.
+        if role.caught_up && role.leader_has_newer(view) {
+            return self.ask_leader(server, view);
+        }
+        self.try_answer(server, view)
     }
 
     /// Returns the step that asks the leader to confirm the read. The step carries the encoded
@@ -150,37 +159,40 @@ impl ReadRequest {
         result: Result<ConfirmedRead, ClusterError>,
     ) -> ReadStep<S::Shared> {
         let is_stale = self.read.consistency == Consistency::Stale;
-        // `None` means that the leader gave no usable answer, so this server must find its own.
-        let leader_answer = match result {
+        match result {
             // By the time the replica confirms a read, `server.view()` already includes every entry
             // that the read must see.
-            Ok(ConfirmedRead::State(_)) => return self.try_answer(server, &server.view()),
-            Ok(ConfirmedRead::Answer(bytes)) => decode_answer(&bytes).ok(),
-            Ok(ConfirmedRead::NoAnswer) => None,
+            Ok(ConfirmedRead::State(_)) => self.try_answer(server, &server.view()),
+            Ok(ConfirmedRead::Answer(bytes)) => match decode_answer(&bytes) {
+                Ok(answer) => self.use_leader_answer(server, answer),
+                Err(_) => self.continue_without_leader_answer(server),
+            },
+            Ok(ConfirmedRead::NoAnswer) => self.continue_without_leader_answer(server),
             // A stale read does not need a leader.
-            Err(ClusterError::NoLeader) if is_stale => None,
-            Err(error) => return ReadStep::Done(Err(error)),
-        };
-        match leader_answer {
-            Some(answer) => self.use_leader_answer(server, answer),
-            None if is_stale => self.try_answer(server, &server.view()),
-            // The leader sent no answer, and a disk problem keeps this server from computing a
-            // current one. The leader gives no reason, but normally the caller lacks permission or
-            // the answer was too long to send. Check the permissions to choose between those
-            // errors.
-            None if server.role().is_stuck() => {
-                let denial =
-                    authorize(server, &server.view(), &self.read.caller, &self.query).err();
-                ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)))
-            }
-            // The leader sent no answer, so this server must catch up and answer the read itself.
-            // `Confirm` waits for that, and an empty query keeps the read from being forwarded
-            // again.
-            None => {
-                let no_query = Bytes::new();
-                ReadStep::Confirm(no_query)
-            }
+            Err(ClusterError::NoLeader) if is_stale => self.try_answer(server, &server.view()),
+            Err(error) => ReadStep::Done(Err(error)),
         }
+    }
+
+    /// Continues a read that was forwarded to the leader, but got no usable answer.
+    fn continue_without_leader_answer<S: ServerAccess>(
+        &mut self,
+        server: &S,
+    ) -> ReadStep<S::Shared> {
+        if self.read.consistency == Consistency::Stale {
+            return self.try_answer(server, &server.view());
+        }
+        if server.role().is_stuck() {
+            // A disk problem keeps this server from computing a current answer. The leader gives no
+            // reason for sending none, but normally the caller lacks permission or the answer was
+            // too long to send. Check the permissions to choose between those errors.
+            let denial = authorize(server, &server.view(), &self.read.caller, &self.query).err();
+            return ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)));
+        }
+        // This server must catch up and answer the read itself. `Confirm` waits for that, and an
+        // empty query keeps the read from being forwarded again.
+        let no_query = Bytes::new();
+        ReadStep::Confirm(no_query)
     }
 
     /// Returns the leader's answer to a forwarded query, unless it is a blocking query that must
@@ -332,10 +344,12 @@ impl ReadRequest {
         self.leave(server);
         match wakeup {
             Some(Wakeup::Answer(answer)) => ReadStep::Done(Ok(answer)),
+            // The change is already in this server's state, so that state is new enough.
             Some(Wakeup::Change) => {
                 self.read.wait = None;
                 self.try_answer(server, &server.view())
             }
+            // This server may have fallen behind during the wait, so check its state again.
             Some(Wakeup::Restart) | None => {
                 self.read.wait = None;
                 self.begin(server)
@@ -356,7 +370,8 @@ impl ReadRequest {
 pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
     let role = server.role();
     let view = server.view();
-    let has_just_started = !role.caught_up && server.now() < server.leader_wait();
+    let uptime = || server.now();
+    let has_just_started = !role.caught_up && uptime() < server.leader_wait();
     if has_just_started || role.leader_has_newer(&view) {
         return None;
     }

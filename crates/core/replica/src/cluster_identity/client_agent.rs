@@ -144,8 +144,9 @@ impl OwnCluster {
     }
 
     /// Returns how many live servers another cluster needs in order to replace the agent's cluster,
-    /// `own_id`. That is the size of the agent's cluster, estimated from gossip and from the
-    /// remembered size. A server that announces no cluster id is assumed to belong to it.
+    /// `own_id`. That is the number of its servers that gossip lists, without a cap. The
+    /// remembered, capped `size` is only a lower bound, for when gossip has missed some. A server
+    /// that announces no cluster id is assumed to belong to the agent's cluster.
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
@@ -188,28 +189,35 @@ impl OwnCluster {
         self.consul_quorum = ConsulQuorum::among(live_members.map(Program::of));
         let servers = pool_servers(members, datacenter);
 
-        if let Some(earlier) = self.earlier
-            && has_live_server(&servers, earlier)
-        {
-            self.id = Some(earlier);
-            self.earlier = None;
-        }
-        self.id = self
-            .id
-            .and_then(|own_id| latest_cluster_id(&servers, own_id));
-
-        // An agent without a cluster id adopts one from the gossip tags in the pool. Older versions
-        // of Tribune do not announce their cluster id, so wait while such a server is alive: the
-        // agent might adopt the wrong cluster.
         let has_live_old_server = servers
             .iter()
             .any(|server| server.predates_cluster_tag && server.status == PoolStatus::Alive);
+
+        self.return_to_earlier_cluster(&servers);
+        if let Some(own_id) = self.id {
+            self.id = latest_cluster_id(&servers, own_id);
+        }
+        // An agent without a cluster id adopts one from the gossip tags in the pool. Older versions
+        // of Tribune do not announce their cluster id, so wait while such a server is alive: the
+        // agent might adopt the wrong cluster.
         if self.id.is_none() && !has_live_old_server && !self.is_joining {
             self.id = choose_cluster(members, datacenter);
         }
 
         self.update_size(&servers);
         self.update_servers(&servers, has_live_old_server);
+    }
+
+    /// Undoes the agent's switch to another cluster if its earlier cluster has a live server again.
+    /// That cannot happen straight after a switch, because all live servers then belong to the new
+    /// cluster.
+    fn return_to_earlier_cluster(&mut self, servers: &[PoolServer]) {
+        if let Some(earlier) = self.earlier
+            && has_live_server(servers, earlier)
+        {
+            self.id = Some(earlier);
+            self.earlier = None;
+        }
     }
 
     /// Updates `size`, the remembered number of servers in the agent's cluster. While none of those
@@ -221,15 +229,15 @@ impl OwnCluster {
         if self.is_joining || !has_live_server(servers, id) {
             return;
         }
-        let size = servers
+        let capped_size_in_pool = servers
             .iter()
             .filter(|server| server.status != PoolStatus::Left && server.has_uuid_of(id))
             .count()
             .min(SERVERS_USUAL);
         self.size = if has_shrunk(servers, id) {
-            size
+            capped_size_in_pool
         } else {
-            size.max(self.size)
+            capped_size_in_pool.max(self.size)
         };
     }
 
@@ -244,9 +252,12 @@ impl OwnCluster {
             // does announce one might belong to another cluster, so using it too could split the
             // agent's requests between two clusters.
             (None, _) if has_live_old_server => false,
+            // A server without data belongs to no cluster yet, so it cannot be in the wrong one.
+            (None, ClusterTag::Empty) => true,
             // While the agent is still joining the pool, it may have seen only servers of a cluster
-            // that it will not choose. Until then, use only servers that belong to no cluster yet.
-            (None, tag) => !self.is_joining || tag == ClusterTag::Empty,
+            // that it will not choose. If it finds no cluster to choose afterwards, it has no
+            // reason to avoid a server.
+            (None, _) => !self.is_joining,
             (Some(own_id), tag) => tag.cluster() == Some(own_id),
         };
         self.servers = best(servers.iter().filter(is_own));

@@ -55,6 +55,8 @@ const STALLED_TICKS: u32 = 4 * ELECTION_TICKS;
 
 /// The id that the `raft` crate uses for the leader while none is known.
 pub const NO_LEADER: u64 = 0;
+/// Stands in for the number of a `Ready` until Raft has handed out the first.
+const NO_READY: u64 = 0;
 
 /// The state from which consensus starts.
 pub(crate) struct ConsensusStart {
@@ -82,6 +84,13 @@ pub(crate) struct ConsensusOutput {
     pub messages: Vec<ServerMessage>,
 }
 
+/// What becomes durable when the disk finishes the batch that it is writing.
+struct InFlightBatch {
+    /// The number of the last `Ready` in the batch.
+    ready_number: u64,
+    term: u64,
+}
+
 /// The consensus engine of one server.
 pub(crate) struct Consensus {
     node: RawNode<Tail>,
@@ -96,18 +105,16 @@ pub(crate) struct Consensus {
     after_sync: VecDeque<(u64, ServerMessage)>,
     /// The newest Raft term that has been written and synced to the disk.
     durable_term: u64,
-    /// The term in the batch that the disk is writing.
-    in_flight_term: u64,
     /// The next batch to write to the disk. Any `hard_state` in it forces a write even without new
     /// entries; `start_batch` replaces the value with the newest one.
     pending: Batch,
-    /// The number of the last `Ready` in the `pending` batch.
+    /// The number of the newest `Ready` taken from Raft, or `NO_READY`. It is not reset when the
+    /// `pending` batch goes to the disk.
     pending_number: u64,
-    /// The number of the last `Ready` whose entries the disk is writing, or `None` if the disk is
-    /// idle. When the write finishes, `persisted` reports this number to the `raft` crate as
-    /// durable.
-    in_flight_number: Option<u64>,
-    /// The size of the log entries that are not on the disk yet.
+    /// The batch that the disk is writing, or `None` if the disk is idle.
+    in_flight: Option<InFlightBatch>,
+    /// The size of the log entries that are not on the disk yet, for each stage in turn: proposed,
+    /// in the `pending` batch, and in flight.
     unsynced: UnsyncedBytes,
     ticks: u32,
     /// The number of ticks since the disk began to write the current batch.
@@ -142,10 +149,9 @@ impl Consensus {
             sent_entries: SentEntries::default(),
             after_sync: VecDeque::new(),
             durable_term: start.hard_state.term,
-            in_flight_term: 0,
             pending: Batch::default(),
-            pending_number: 0,
-            in_flight_number: None,
+            pending_number: NO_READY,
+            in_flight: None,
             unsynced: UnsyncedBytes::default(),
             ticks: 0,
             writing_ticks: 0,
@@ -304,7 +310,7 @@ impl Consensus {
 
     /// True while log entries or Raft's hard state are being written to the disk.
     pub fn is_writing(&self) -> bool {
-        self.in_flight_number.is_some()
+        self.in_flight.is_some()
     }
 
     /// True if the current write of log entries to the disk has taken at least half a second. This
@@ -382,7 +388,7 @@ impl Consensus {
             members,
             hard_state: HardState {
                 commit: index,
-                ..self.node.store().durable_hard_state()
+                ..self.newest_hard_state()
             },
             applied_index: index,
             applied_term: term,
@@ -491,10 +497,10 @@ impl Consensus {
 
     /// Records that the batch that the disk was writing is now durable.
     pub fn persisted(&mut self) {
-        if let Some(number) = self.in_flight_number.take() {
+        if let Some(batch) = self.in_flight.take() {
             self.unsynced.in_flight_bytes = 0;
-            self.durable_term = self.in_flight_term;
-            self.set_persisted(number);
+            self.durable_term = batch.term;
+            self.set_persisted(batch.ready_number);
         }
     }
 
@@ -548,9 +554,10 @@ impl Consensus {
         if !self.is_writing() {
             if !self.pending.is_empty() {
                 output.append = Some(self.start_batch());
-            } else if self.pending_number > 0 {
+            } else if self.pending_number != NO_READY {
                 // A `Ready` that needed no disk write must still be reported as persisted. The disk
-                // is idle and nothing is pending, so report it here.
+                // is idle and nothing is pending, so report it here. Each idle poll repeats the
+                // report, which is harmless.
                 self.set_persisted(self.pending_number);
             }
         }
@@ -630,11 +637,11 @@ impl Consensus {
     fn start_batch(&mut self) -> Batch {
         self.unsynced.in_flight_bytes = std::mem::take(&mut self.unsynced.pending_bytes);
         let mut batch = std::mem::take(&mut self.pending);
-        // `durable_hard_state` returns the newest term, vote and commit index in the disk's format,
-        // not the values that are already on the disk.
-        batch.hard_state = Some(self.node.store().durable_hard_state());
-        self.in_flight_number = Some(self.pending_number);
-        self.in_flight_term = self.node.store().hard_state.get_term();
+        batch.hard_state = Some(self.newest_hard_state());
+        self.in_flight = Some(InFlightBatch {
+            ready_number: self.pending_number,
+            term: self.node.store().hard_state.get_term(),
+        });
         batch
     }
 
@@ -660,11 +667,21 @@ impl Consensus {
     /// which Raft requires for a new term or vote. A new commit index alone is not worth a write,
     /// and is saved along with the next log entries.
     fn update_hard_state(&mut self, hard_state: &RaftHardState, must_sync: bool) {
-        let tail = self.node.mut_store();
-        tail.hard_state = hard_state.clone();
+        self.node.mut_store().hard_state = hard_state.clone();
         if must_sync {
-            self.pending.hard_state = Some(tail.durable_hard_state());
+            self.request_hard_state_write();
         }
+    }
+
+    /// Makes the next batch go to the disk with the hard state, even if it has no entries.
+    fn request_hard_state_write(&mut self) {
+        self.pending.hard_state = Some(self.newest_hard_state());
+    }
+
+    /// Returns the newest term, vote and commit index in the disk's format. They may not have been
+    /// written to the disk yet.
+    fn newest_hard_state(&self) -> HardState {
+        self.node.store().durable_hard_state()
     }
 }
 
@@ -676,5 +693,5 @@ fn consensus_error(error: raft::Error) -> Fatal {
 /// membership change. A server that restarted with an older commit index would use the old list of
 /// members, and could wait for votes from servers that are gone.
 pub(crate) fn persist_commit(consensus: &mut Consensus) {
-    consensus.pending.hard_state = Some(consensus.node.store().durable_hard_state());
+    consensus.request_hard_state_write();
 }
