@@ -1,8 +1,10 @@
 //! Keeps the newest certificate of each host name both in this balancer and in the cluster's KV
-//! store. The cluster has two keys for a name: the certificate itself (*stored*), and a
-//! `NameRecord` with its serial number (*recorded*). The balancer's own copy is *held*. A name is
-//! *wanted* if it needs a certificate from the CA, because no certificate file covers it.
-//! Despite its name, `shared.store` has the held certificates, not the stored ones.
+//! store. `differences` finds the names to look at, and `reconcile` copies the newer certificate.
+//!
+//! - *Held*: the certificate in this balancer's memory, which is `shared.store`.
+//! - *Stored*: the certificate in the KV store.
+//! - *Recorded*: the serial number in the name's `NameRecord`, a second key in the KV store.
+//! - *Wanted*: a name that needs a certificate from the CA, because no certificate file covers it.
 //!
 //! Every certificate that has not expired is loaded, even if no route uses it. A client therefore
 //! gets an HTTP status instead of a failed handshake while a service is being redeployed.
@@ -172,15 +174,17 @@ fn differences(
         let held = shared.store.held(name, &shared.config.directory);
         let recorded_serial = recorded.map(|recorded| &recorded.serial);
         let held_serial = held.as_ref().map(|held| &held.info().serial);
+        // An expired certificate is loaded only for a name that this balancer may repair.
+        // `drop_expired` would remove the certificate of an unwanted name again.
         let is_obsolete =
             !may_repair && recorded.is_some_and(|recorded| recorded.not_after_ms < now_ms);
         if is_obsolete || !is_dns_name(name) {
             continue;
         }
 
-        // A certificate may be stored although the name's record lists none. That happens after an
-        // operator has deleted the record to force a renewal, and the old certificate should be
-        // served until the new one arrives.
+        // A certificate may be stored although the name's record lists none. If an operator deletes
+        // the record to force a renewal, the new order creates a record without a certificate. The
+        // old certificate should be served until the new one arrives.
         let may_be_stored = record.is_some() && held.is_none();
         if recorded_serial != held_serial || may_be_stored {
             let difference = Difference {
@@ -240,33 +244,50 @@ async fn reconcile(
         return Ok(());
     }
 
-    // If a recorded certificate is neither stored nor held here, its private key is lost. Remove
-    // the certificate from the record, so that a new one is ordered.
-    if stored.is_none() && recorded_serial.is_some() {
-        let record_without_certificate = NameRecord {
-            certificate: None,
-            has_lost_key: true,
-            ..record
+    // Nothing was written back. If nothing was stored either, no usable copy of the recorded
+    // certificate's private key has been found.
+    let is_key_lost = stored.is_none() && recorded_serial.is_some();
+    if is_key_lost {
+        let outdated = Versioned {
+            value: record,
+            index,
         };
-        let key = shared.config.keys.name(name);
-        shared
-            .cluster
-            .commit(&[txn::cas(key, to_json(&record_without_certificate), index)])
-            .await?;
-        tracing::warn!(
-            name,
-            "the key of a certificate is missing or damaged: ordering it again"
-        );
+        record_lost_key(shared, name, outdated).await?;
     }
     Ok(())
 }
 
-/// Writes this load balancer's unexpired certificate for `name` to the KV store, if the certificate
-/// there is older or missing, as after a restore. Also updates `record`, the separate KV entry that
-/// describes the certificate and schedules its renewal. Returns true if it wrote the certificate.
+/// Removes the certificate from the `record` of `name`, so that a new one is ordered. The write
+/// fails if the record has changed meanwhile, as when another balancer has stored a certificate.
+async fn record_lost_key(
+    shared: &Shared,
+    name: &str,
+    record: Versioned<NameRecord>,
+) -> Result<(), AcmeError> {
+    let without_certificate = NameRecord {
+        certificate: None,
+        has_lost_key: true,
+        ..record.value
+    };
+    let key = shared.config.keys.name(name);
+    shared
+        .cluster
+        .commit(&[txn::cas(key, to_json(&without_certificate), record.index)])
+        .await?;
+    tracing::warn!(
+        name,
+        "the key of a certificate is missing or damaged: ordering it again"
+    );
+    Ok(())
+}
+
+/// Writes this load balancer's certificate for `name` to the KV store, if the certificate there is
+/// older or missing, as after a restore. Also updates `record`, the separate KV entry that
+/// describes the certificate and schedules its renewal.
 ///
-/// A missing `record` alone is not repaired, because an operator deletes that entry on purpose to
-/// force a renewal.
+/// Returns false, and writes nothing, if this balancer holds no unexpired certificate, or if the
+/// stored one is at least as new. A missing `record` alone is not repaired, because an operator
+/// deletes that entry on purpose to force a renewal.
 pub(crate) async fn write_back(
     shared: &Shared,
     name: &str,

@@ -3,7 +3,8 @@
 //!
 //! The *plan* is the proxy's configuration: its listeners, routes, targets and intentions. The
 //! agent sends plans, certificates and instances as `Update`s, and gets `Report`s back. One task
-//! applies the updates, and once a second retries whatever has failed.
+//! applies the updates, and once a second retries whatever has failed. When the proxy's service is
+//! deregistered, the plan *drains*: it marks listeners, whose `Port`s then stop accepting.
 //!
 //! Invariant: the proxy handles a connection with the data that it already has, without asking its
 //! agent or a server.
@@ -213,10 +214,14 @@ impl Sidecar {
         }
     }
 
+    /// True if the proxy runs inside an agent, and its service has been deregistered. Such a proxy
+    /// has no process that an operator could stop, so it closes all of its ports and ends itself.
+    fn is_ending(&self) -> bool {
+        self.options.is_in_agent && self.plan.is_draining
+    }
+
     fn has_ended(&self) -> bool {
-        self.options.is_in_agent
-            && self.plan.is_draining
-            && self.ports.iter().all(Port::has_drained)
+        self.is_ending() && self.ports.iter().all(Port::has_drained)
     }
 
     fn set_plan(&mut self, plan: Plan) {
@@ -239,6 +244,7 @@ impl Sidecar {
             .retain(|service, _| plan.identities.contains(service));
         self.plan = plan;
         self.apply();
+        // `apply` reports only if the fault has changed, but the agent must learn every version.
         self.report_version();
         self.send_heartbeat();
     }
@@ -262,7 +268,8 @@ impl Sidecar {
         let has_unused_files = self.options.public_tls.is_some() && !has_tls_ingress(plan);
         // Only an ingress gateway's TLS listener can use the certificate files. Do not repeat the
         // warning if the previous plan had no such listener either.
-        let has_warned = self.plan.version != NO_VERSION && !has_tls_ingress(&self.plan);
+        let has_earlier_plan = self.plan.version != NO_VERSION;
+        let has_warned = has_earlier_plan && !has_tls_ingress(&self.plan);
         if has_unused_files && !has_warned {
             tracing::warn!(
                 proxy,
@@ -291,9 +298,7 @@ impl Sidecar {
     /// Updates the backends and the ports to match `self.plan`. Open connections stay, unless an
     /// intention now denies them.
     fn apply(&mut self) {
-        if self.options.is_in_agent && self.plan.is_draining {
-            // The proxy's service has been deregistered. A proxy inside the agent has no process of
-            // its own that an operator could stop, so it closes all of its ports itself.
+        if self.is_ending() {
             for listener in &mut self.plan.listeners {
                 listener.is_draining = true;
             }
@@ -310,13 +315,13 @@ impl Sidecar {
         let earlier_fault = self.fault();
         // `replace` overwrites `self.backends.fault`, so it must run before `update_ports` stores
         // the error of an unusable route there.
-        let by_target = self.backends.replace(&self.plan, identity, &self.monitor);
+        let targets = self.backends.replace(&self.plan, identity, &self.monitor);
         self.monitor.show(
             self.backends.all.clone(),
             self.identities.values().cloned().collect(),
         );
 
-        self.update_ports(&by_target);
+        self.update_ports(&targets);
         self.open_ports();
         if self.fault() != earlier_fault {
             self.report_version();
@@ -325,44 +330,46 @@ impl Sidecar {
 
     /// Updates `self.ports` to match the plan's listeners. Existing ports get their new routes, and
     /// ports that have left the plan are closed. New ports are added, but not opened yet.
-    fn update_ports(&mut self, by_target: &[Option<Arc<Planned>>]) {
+    ///
+    /// `targets` has the backend of each target in the plan, or `None` if the proxy cannot call it.
+    fn update_ports(&mut self, targets: &[Option<Arc<Planned>>]) {
         let mut old_ports = std::mem::take(&mut self.ports);
         old_ports.retain(|port| !port.has_drained());
-        for planned in &self.plan.listeners {
+        for listener_plan in &self.plan.listeners {
             let http = &self.plan.http;
             let public_tls = self.options.public_tls.as_ref();
             let log = self.access_log.clone();
-            let virtual_hosts =
-                VirtualHosts::new(planned, http, &self.identities, public_tls, by_target, log);
+            let virtual_hosts = VirtualHosts::new(
+                listener_plan,
+                http,
+                &self.identities,
+                public_tls,
+                targets,
+                log,
+            );
             if let Some(fault) = &virtual_hosts.fault {
                 self.monitor.warn(
                     "cannot use a route: change its match",
-                    &planned.address,
+                    &listener_plan.address,
                     fault,
                 );
                 self.backends.fault.get_or_insert_with(|| fault.clone());
             }
             let virtual_hosts = Arc::new(virtual_hosts);
-            // A draining port never accepts connections again, so its address may need a new port
-            // beside it.
-            let mut needs_new_port = !planned.is_draining;
-            for mut port in old_ports.extract_if(.., |port| port.address == planned.address) {
-                port.update(&self.plan, planned, virtual_hosts.clone());
-                if !port.is_draining {
-                    needs_new_port = false;
-                }
+
+            // Several ports can have one address: draining ones, which only finish their open
+            // connections, and one that accepts new connections.
+            let mut has_accepting_port = false;
+            let has_same_address = |port: &mut Port| port.address == listener_plan.address;
+            for mut port in old_ports.extract_if(.., has_same_address) {
+                port.update(&self.plan, listener_plan, virtual_hosts.clone());
+                has_accepting_port |= !port.is_draining;
                 self.ports.push(port);
             }
-            if needs_new_port {
+            if !has_accepting_port && !listener_plan.is_draining {
                 let listener = Listener::new(virtual_hosts, self.monitor.clone());
-                let address = planned.address.clone();
-                self.ports.push(Port {
-                    address,
-                    listener,
-                    balancer: None,
-                    fault: None,
-                    is_draining: false,
-                });
+                self.ports
+                    .push(Port::unopened(listener_plan.address.clone(), listener));
             }
         }
         for port in old_ports {
@@ -418,8 +425,8 @@ impl Sidecar {
         }
     }
 
-    /// Returns why a part of the plan does not work, such as a port that cannot be opened. Returns
-    /// `None` if everything works.
+    /// Returns why a part of the plan does not work: a port that cannot be opened, or else a
+    /// backend or a route that cannot be used. Returns `None` if everything works.
     fn fault(&self) -> Option<String> {
         let mut active_ports = self.ports.iter().filter(|port| !port.is_draining);
         active_ports
@@ -427,8 +434,8 @@ impl Sidecar {
             .or_else(|| self.backends.fault.clone())
     }
 
-    /// Tells the agent that the proxy is alive. This cancels the previous heartbeat if the agent
-    /// has not accepted it yet.
+    /// Tells the agent that the proxy is alive, unless the proxy runs in the agent's own process.
+    /// This cancels the previous heartbeat if the agent has not accepted it yet.
     fn send_heartbeat(&mut self) {
         if !self.options.is_in_agent && self.plan.version != NO_VERSION {
             self.heartbeat = JoinSet::new();
@@ -468,12 +475,27 @@ impl Sidecar {
 }
 
 impl Port {
-    /// Applies a new `plan` to this port. `planned` is the plan's listener with this port's
+    fn unopened(address: String, listener: Arc<Listener>) -> Port {
+        Port {
+            address,
+            listener,
+            balancer: None,
+            fault: None,
+            is_draining: false,
+        }
+    }
+
+    /// Applies a new `plan` to this port. `listener_plan` is the plan's listener with this port's
     /// address.
-    fn update(&mut self, plan: &Plan, planned: &plan::Listener, virtual_hosts: Arc<VirtualHosts>) {
+    fn update(
+        &mut self,
+        plan: &Plan,
+        listener_plan: &plan::Listener,
+        virtual_hosts: Arc<VirtualHosts>,
+    ) {
         self.listener.virtual_hosts.send_replace(virtual_hosts);
-        let begins_to_drain = planned.is_draining && !self.is_draining;
-        self.is_draining |= planned.is_draining;
+        let begins_to_drain = listener_plan.is_draining && !self.is_draining;
+        self.is_draining |= listener_plan.is_draining;
         let Some(balancer) = &self.balancer else {
             return;
         };

@@ -1,8 +1,9 @@
 //! One connection to a mesh proxy: checks its requests against the intentions, and routes them.
 //!
 //! The agent sends the proxy a plan, which is its configuration. For each listener, the plan has
-//! virtual hosts, each with the routes and intentions of one destination. A connection watches for
-//! new plans, and remembers its open requests (exchanges) so that it can check them again.
+//! virtual hosts, each with the routes and intentions of one destination. An `Intention` says what
+//! one caller may do there, and a `Decision` tells the balancer what to do with one request.
+//! `route` handles each new request. `enforce_intentions` checks the open ones (exchanges) again.
 //!
 //! Invariant: the newest plan decides on each new request, and also on each request that is still
 //! open. A new plan ends only the requests and the connections that it denies.
@@ -66,9 +67,9 @@ pub(crate) struct Connection {
 struct Current {
     virtual_host: Arc<VirtualHost>,
     intention: Arc<Intention>,
-    /// False if `virtual_host` has left the plan, for example along with a service subset. Requests
-    /// in progress may then finish, but new ones are refused.
-    is_host_planned: bool,
+    /// False if `virtual_host` has left the plan, for example along with a service subset.
+    /// `intention` alone decides whether the requests in progress may finish.
+    accepts_new_requests: bool,
 }
 
 /// Whether an open connection may stay open after the intentions have changed.
@@ -89,8 +90,8 @@ pub(crate) struct Peer {
 struct OpenExchange {
     connection: Rc<Connection>,
     response_headers: Arc<HeaderChanges>,
-    /// The head of the request. It is kept only for the access log, or so that the request can be
-    /// authorized again if the intentions change while it is in progress.
+    /// The head of the request, as it was when its route was chosen. It is kept only for the access
+    /// log, or so that the request can be authorized again if the intentions change meanwhile.
     head: Option<Parts>,
     /// True once a change of the intentions has denied this request.
     is_revoked: Cell<bool>,
@@ -100,6 +101,8 @@ struct OpenExchange {
     began: Instant,
     /// The status of the response, or `None` until there is one.
     status: Cell<Option<StatusCode>>,
+    /// Counts the call in the traffic statistics. Several events may report a result, such as a
+    /// failure, a departure or the drop of this value. The first one that is counted stands.
     outcome: CallOutcome,
 }
 
@@ -127,8 +130,8 @@ impl Connection {
             plan_changes: plan_changes.into(),
             current: RefCell::new(Current {
                 virtual_host: virtual_host.clone(),
-                intention: Arc::default(),
-                is_host_planned: true,
+                intention: deny_all(),
+                accepts_new_requests: true,
             }),
             role,
             is_http: virtual_host.is_http,
@@ -147,6 +150,9 @@ impl Connection {
     /// Checks a request against the intentions, and decides whether to forward, answer or refuse
     /// it. If `request` is `None`, the decision applies to the whole TCP connection. `origin` is
     /// the client's address or, behind a trusted proxy, the address that the trusted proxy reports.
+    ///
+    /// A request's path is normalized if the `mesh` configuration entry asks for that, if the
+    /// intention has HTTP rules, or if the request enters at an ingress gateway.
     pub fn route(
         self: Rc<Self>,
         mut request: Option<&mut Parts>,
@@ -160,7 +166,7 @@ impl Connection {
         let Current {
             virtual_host,
             intention,
-            is_host_planned,
+            accepts_new_requests,
         } = &*self.current.borrow();
         // Normalize a request from the mesh as the `mesh` configuration entry specifies. That may
         // answer a path with escaped slashes with a redirect.
@@ -171,7 +177,7 @@ impl Connection {
             return Ok(Decision::Respond(redirect));
         }
         self.authorize(virtual_host, intention, request.as_deref_mut())?;
-        if !is_host_planned {
+        if !accepts_new_requests {
             let text = "the gateway no longer serves this subset of the service";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
@@ -298,8 +304,8 @@ impl Connection {
         let earlier = self.current.borrow().virtual_host.clone();
         let denied = Current {
             virtual_host: earlier.clone(),
-            intention: Arc::default(),
-            is_host_planned: false,
+            intention: deny_all(),
+            accepts_new_requests: false,
         };
         if virtual_hosts.role != self.role {
             return denied;
@@ -315,7 +321,7 @@ impl Connection {
             return Current {
                 virtual_host: virtual_host.clone(),
                 intention,
-                is_host_planned: true,
+                accepts_new_requests: true,
             };
         }
         // The connection's virtual host has left the plan. A gateway may have another one for the
@@ -325,7 +331,7 @@ impl Connection {
             Some(other) => Current {
                 virtual_host: earlier,
                 intention: other.policy.of(&self.caller),
-                is_host_planned: false,
+                accepts_new_requests: false,
             },
             None => denied,
         }
@@ -350,7 +356,8 @@ impl Connection {
         };
         // A connection that has never been allowed need not be closed here. It has forwarded
         // nothing, and `authorize` checks it before it does.
-        if self.was_allowed.get() && !intention.allows_connection(self.is_http) {
+        let can_check_each_request = self.is_http;
+        if self.was_allowed.get() && !intention.allows_connection(can_check_each_request) {
             log_closing();
             return Verdict::Close;
         }
@@ -393,8 +400,8 @@ impl Connection {
                 allows(intention, head)
             }
             _ => {
-                // Decide for the connection as a whole. Either the intention has no HTTP rules, or
-                // this is a TCP connection, which has no requests to match against such rules.
+                // No request is matched against HTTP rules here: either the intention has none, or
+                // this is a TCP connection. So the intention must allow the connection as a whole.
                 let can_check_each_request = false;
                 intention.allows_connection(can_check_each_request)
             }
@@ -453,6 +460,11 @@ impl Connection {
             duration_ms: tribune_base::clock::whole_ms(began.elapsed()),
         });
     }
+}
+
+/// Returns an intention that denies every connection and request.
+fn deny_all() -> Arc<Intention> {
+    Arc::default()
 }
 
 fn allows(intention: &Intention, head: &Parts) -> bool {
@@ -575,8 +587,6 @@ impl Exchange for OpenExchange {
 impl Drop for OpenExchange {
     fn drop(&mut self) {
         // An HTTP request without a response status counts as abandoned by its client.
-        // `CallOutcome` counts each call only once, so it is harmless if the result was already
-        // recorded.
         let is_unanswered = self.status.get().is_none();
         if self.connection.is_http && is_unanswered {
             let waited = self.began.elapsed();

@@ -4,8 +4,10 @@
 //! A *copy* is the rows that one datacenter replicates from another. A *promotion* makes this
 //! datacenter the primary, and a *claim* is the record that says so. A promotion is *planned* if
 //! the old primary is reachable and can hand over its role without losing a write. A *forced*
-//! promotion goes ahead despite obstacles, and takes the role at once.
-//! `CurrentContext` does not follow later changes of the state, so it is taken anew for each step.
+//! promotion goes ahead despite obstacles.
+//!
+//! `promotion` is the module that takes the decisions, and `mesh::promotion` adds the CA's
+//! obstacles. Each step decides on a new snapshot of this server's state, a `CurrentContext`.
 
 use std::sync::Arc;
 
@@ -31,10 +33,6 @@ use super::{
 use crate::{Server, mesh};
 
 const PRIMARY_CHANGED: &str = "the primary was changed at the same time: try again";
-
-/// The value for the `source` argument of the function `store` when a write originates in this
-/// datacenter, instead of being replicated from another one.
-const NO_SOURCE: &str = "";
 
 pub fn call(server: &Server, call: CopyCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
     Box::pin(async move {
@@ -135,8 +133,8 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
 /// Checks whether this datacenter can become the primary, and starts the promotion. Returns the
 /// report of the checks, whether or not a promotion follows.
 ///
-/// A forced promotion takes effect before this function returns. Otherwise, a background task
-/// completes it.
+/// A planned promotion that is not forced only stores the claim in both datacenters, and a
+/// background task completes it. Every other promotion takes effect before this function returns.
 async fn promote(
     server: &Server,
     caller: &Caller,
@@ -165,33 +163,41 @@ async fn promote(
         return Ok(report);
     }
 
-    let current = CurrentContext::of(server);
-    if promotion::is_outdated(current.context(), &report) {
+    // The checks took time, so another datacenter may have become the primary since the report.
+    let after_checks = CurrentContext::of(server);
+    if promotion::is_outdated(after_checks.context(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
     // There is no claim to make if this datacenter is already the primary, and all reachable
     // datacenters know that.
-    let Some(claim) = promotion::claim(current.context(), &peers) else {
+    let Some(claim) = promotion::claim(after_checks.context(), &peers) else {
         return Ok(report);
     };
     let old_primary = &report.previous;
-    if promotion::is_planned(current.context(), &peers) {
+    let is_planned = promotion::is_planned(after_checks.context(), &peers);
+
+    if is_planned && !options.is_forced {
+        hand_over(server, old_primary, &claim, caller)
+            .await
+            .map_err(|error| error.to_string())?;
+        follow_claim(server, &claim).await?;
+        return Ok(report);
+    }
+
+    // The promotion is forced, or the old primary cannot hand over. If it can, try to save its last
+    // changes first.
+    if is_planned {
         match hand_over(server, old_primary, &claim, caller).await {
-            Ok(()) if !options.is_forced => {
-                follow_claim(server, &claim).await?;
-                return Ok(report);
-            }
             Ok(()) => {
-                // Fetch the old primary's last changes with the replication token, or else with the
-                // operator's. A broken replication token could be why the promotion is forced.
-                // `current` predates the hand-over, but only the token is taken from it.
+                // A broken replication token could be why the promotion is forced, so fall back on
+                // the operator's token. If that fails too, `catch_up` logs it, and we go on.
+                let replication_token = after_checks.context().token();
                 let has_caught_up =
-                    reconcile::catch_up(server, old_primary, &current.context().token()).await;
+                    reconcile::catch_up(server, old_primary, &replication_token).await;
                 if !has_caught_up {
                     reconcile::catch_up(server, old_primary, caller).await;
                 }
             }
-            Err(error) if !options.is_forced => return Err(error.to_string().into()),
             Err(error) => {
                 tracing::warn!(
                     why = %error,
@@ -201,7 +207,7 @@ async fn promote(
         }
     }
 
-    // The promotion is forced, so take the role of primary at once.
+    // Take the role of primary at once.
     retry_until_stored(|| {
         let command =
             promotion::take_over(CurrentContext::of(server).context(), Some(claim.clone()));
@@ -299,6 +305,8 @@ async fn hand_over(
         Ok(CallOutcome::Failed(reason)) => reason,
         Ok(_) => ClusterError::UnknownRequest.to_string(),
         Err(error @ ClusterError::Denied(_)) => error.to_string(),
+        // The primary may have stored the claim although its answer was lost. The promotion then
+        // completes without the operator.
         Err(error) => format!("{error}. If it has done so after all, the promotion ends by itself"),
     };
     Err(HandOverError {
@@ -329,7 +337,9 @@ async fn try_follow_claim(server: &Server, claim: &Claim) -> Result<bool, CallEr
 /// Proposes a command that records which datacenter is the primary. Returns false if the state
 /// machine ignored it, because the replication setup has changed since the command was built.
 async fn store_ownership(server: &Server, command: Command) -> Result<bool, CallError> {
-    store(server, NO_SOURCE, vec![command])
+    // This write is not replicated from another datacenter, so it has no source to record.
+    let no_source = "";
+    store(server, no_source, vec![command])
         .await
         .map_err(|error| error.to_string().into())
 }

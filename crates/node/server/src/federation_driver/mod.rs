@@ -1,9 +1,10 @@
-//! Carries out the decisions of the `federation` crate: copying rows from other datacenters,
-//! routing writes to the datacenter that owns them, and moving the primary. See ADR 34.
+//! Carries out the decisions of the `federation` crate: replicating rows from other datacenters,
+//! routing writes to the primary datacenter, and moving the role of primary. See ADR 34.
 //!
-//! A copy is the rows that this datacenter replicates from another one, its source. A scope names
-//! one kind of such rows, such as the ACL objects. A secondary datacenter decides every request
-//! with its own copies, so it keeps working while the primary is unreachable.
+//! Datacenters that are linked form a *federation*. Its *primary* owns the ACL data and the
+//! configuration entries, so "owner" in a name means the primary. A *copy* is the rows that this
+//! datacenter replicates from another one, its *source*. A *scope* names one kind of such rows. A
+//! secondary decides every request with its copies, so it works without the primary.
 //!
 //! `reconcile` is the main loop, which runs one `follow` task for each scope. `calls` answers
 //! operators and other datacenters. This file holds the helpers that they share.
@@ -97,12 +98,12 @@ pub fn is_primary(server: &Server) -> bool {
     CurrentContext::of(server).context().is_primary()
 }
 
-/// True if this datacenter must record the deletion of a row even when it does not have that row. A
-/// primary can lose rows by restoring an older backup, while secondary datacenters still have them.
-/// The recorded deletion makes the secondaries delete the row too.
+/// True if other datacenters replicate from this one as their primary, and none of its servers is
+/// too old to record deletions.
 ///
-/// This holds if this datacenter is the primary, is federated with other datacenters, and has no
-/// server that is too old to record deletions.
+/// Such a datacenter must record the deletion of a row even when it does not have that row. It can
+/// lose rows by restoring an older backup, while the secondaries still have them. The recorded
+/// deletion makes the secondaries delete the row too.
 pub fn is_source(server: &Server) -> bool {
     let current = CurrentContext::of(server);
     current.context().is_primary()
@@ -187,12 +188,17 @@ async fn wait_while(condition: impl Fn() -> bool) {
     }
 }
 
-/// True if this datacenter has replicated every change that the primary datacenter has made so far.
+/// True if this datacenter's copies of the primary's data are up to date, so that the service mesh
+/// may start to trust the primary's CA roots.
+///
+/// ACL data whose first replication has not finished does not count, because the mesh needs the
+/// primary's intentions but not its ACL tokens.
 pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
-    let current = CurrentContext::of(server);
-    let context = current.context();
-    let token = current.context().token();
-    for scope in context.owned_scopes() {
+    let snapshot = CurrentContext::of(server);
+    let context = snapshot.context();
+    let token = snapshot.context().token();
+    let scopes_of_primary = context.owned_scopes();
+    for scope in scopes_of_primary {
         // The position in the primary's log up to which this datacenter has replicated `scope`.
         let cursor = context
             .view
@@ -200,32 +206,32 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
             .streams()
             .get(&scope)
             .and_then(|stream| stream.cursor);
-        let is_scope_current = match cursor {
-            Some(_) => {
-                let query = CopyQuery {
-                    scope,
-                    after: cursor,
-                    detail: CopyDetail::Position,
-                };
-                let no_wait = None;
-                let answer =
-                    follow::changes(server, context.primary(), query, &token, no_wait).await?;
-                answer.is_some_and(|answer| !answer.has_news)
-            }
-            // The caller waits to start the service mesh, which needs the primary's intentions but
-            // not its ACL tokens. So do not wait for the first replication of the ACL data.
-            None if scope == CopyScope::Access => true,
-            // Without a position in its log, the primary cannot be asked for newer changes. Use the
-            // status of the local replication task instead.
-            None => state(server)
-                .status(&scope)
-                .is_some_and(|status| status.behind_since.is_none()),
+        let is_scope_current = if cursor.is_some() {
+            let query = CopyQuery {
+                scope,
+                after: cursor,
+                detail: CopyDetail::Position,
+            };
+            let no_wait = None;
+            let answer = follow::changes(server, context.primary(), query, &token, no_wait).await?;
+            // There is no `answer` if the primary runs a version that is too old for the query.
+            answer.is_some_and(|answer| !answer.has_news)
+        } else {
+            // Without a position in its log, the primary cannot be asked for newer changes.
+            scope == CopyScope::Access || has_task_caught_up(server, &scope)
         };
         if !is_scope_current {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// True if this server's task that replicates `scope` has started, and reports no lag.
+fn has_task_caught_up(server: &Server, scope: &CopyScope) -> bool {
+    state(server)
+        .status(scope)
+        .is_some_and(|status| status.behind_since.is_none())
 }
 
 /// Proposes the commands in this datacenter, in order. Returns false if the precondition of a
@@ -240,14 +246,13 @@ fn store<'a>(
     commands: Vec<Command>,
 ) -> BoxFuture<'a, Result<bool, CopyError>> {
     Box::pin(async move {
-        let note = if source.is_empty() {
-            None
-        } else {
-            Some(Box::new(WriteNote {
+        let is_replicated = !source.is_empty();
+        let note = is_replicated.then(|| {
+            Box::new(WriteNote {
                 address: None,
                 reason: format!("copied from datacenter {source}"),
-            }))
-        };
+            })
+        });
         for command in commands {
             let write = Write {
                 note: note.clone(),

@@ -17,7 +17,7 @@ use tribune_agent_core::server_failover::DIAL_LONGEST;
 use tribune_api::operator::copies::{Differences, Settlement, Side};
 use tribune_base::task::join_all;
 use tribune_cluster::{Cluster as _, ClusterError, Write, WriteNote};
-use tribune_federation::settle::{self, SettleError};
+use tribune_federation::settle::{self as rules, SettleError};
 use tribune_federation::{CopyError, differences};
 use tribune_state::acl::Denial;
 use tribune_state::replication::{CopyDetail, CopyQuery, CopyScope, RowId, SourceHead};
@@ -27,13 +27,17 @@ use super::reconcile::{self, ATTEMPTS_MAX};
 use super::{CallError, CurrentContext, follow, link, source_error, store, wait_briefly_while};
 use crate::Server;
 
-/// The heads (log position and seen writes) that other datacenters have reported for one scope.
-struct ScopeHeads {
+/// A scope whose copy has caught up with its source, with the heads (log position and seen writes)
+/// that other datacenters have reported for it.
+struct AwaitedScope {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// The heads of the datacenters other than `source`, each with its name. They reveal a newer
-    /// write that overwriting the source would undo. Empty if the operator has named the rows.
+    /// The heads of the datacenters other than `source`, each with its name. Empty if the operator
+    /// has named the rows.
+    ///
+    /// An error is kept here until the rows are finally chosen, because it matters only if one of
+    /// them is in this scope.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
@@ -59,26 +63,22 @@ pub(super) async fn settle(
     permissions: &Permissions,
     settlement: &Settlement,
 ) -> Result<Differences, CallError> {
-    let (mut current, mut chosen) = choose(server, permissions, settlement)?;
-    if settlement.keep == Side::Copy {
-        let mut heads = Vec::new();
-        // An operator who names the rows accepts the risk of undoing a newer write.
-        let checks_heads = settlement.names.is_empty();
+    let (mut current, mut chosen) = choose_rows(server, permissions, settlement)?;
+    let keeps_copy = settlement.keep == Side::Copy;
+    if keeps_copy {
+        let mut awaited = Vec::new();
         for (scope, stream) in current.view.copies().streams() {
-            // Skip the scopes without a chosen row. But if no row was chosen, wait for every scope,
-            // because the conflicts that the operator means may appear only once replication has
-            // caught up.
-            if !chosen.is_empty() && !has_chosen_row(scope, &chosen) {
+            if !must_await(scope, &chosen) {
                 continue;
             }
             let source = stream.settings.source.clone();
-            let peer_heads = if checks_heads {
-                heads_of_other_copies(server, scope, &source, caller).await
-            } else {
+            let peer_heads = if accepts_risk(settlement) {
                 Ok(Vec::new())
+            } else {
+                heads_of_other_copies(server, scope, &source, caller).await
             };
             let source_head = await_changes(server, scope, &source).await?;
-            heads.push(ScopeHeads {
+            awaited.push(AwaitedScope {
                 scope: scope.clone(),
                 source,
                 source_head,
@@ -86,32 +86,21 @@ pub(super) async fn settle(
             });
         }
 
-        // Choose the rows again, because conflicts may have appeared or ended during the wait.
-        (current, chosen) = choose(server, permissions, settlement)?;
-        // A conflict that has appeared in a skipped scope stays open, because nothing shows that
-        // this copy is up to date in that scope.
-        let awaited_scopes: Vec<_> = heads.iter().map(|heads| &heads.scope).collect();
-        chosen = rows_in_scopes(chosen, &awaited_scopes);
-        for scope_heads in heads {
-            if checks_heads && has_chosen_row(&scope_heads.scope, &chosen) {
-                check_heads(&current, &chosen, scope_heads)?;
-            }
-        }
-        // The source must also get the ACL policies and roles to which the chosen rows refer, and
-        // its configuration entries must stay valid.
-        settle::check_links(current.context(), &chosen)?;
-        settle::check_entries(current.context(), &chosen)?;
+        // Conflicts may have appeared or ended during the wait, so the checks and the writes below
+        // use a new snapshot and a new choice of rows.
+        (current, chosen) = choose_rows(server, permissions, settlement)?;
+        chosen = check_keeping_copy(&current, settlement, chosen, awaited)?;
     } else {
         // Keeping the source's rows deletes the chosen rows that exist only here. Refuse if a
         // remaining token or role refers to such an ACL policy or role.
-        settle::check_users(current.context(), &chosen)?;
+        rules::check_users(current.context(), &chosen)?;
     }
 
     let settled = list(server, permissions, &|id| chosen.contains(id));
     for (scope, stream) in current.view.copies().streams() {
         let source = &stream.settings.source;
-        if settlement.keep == Side::Copy {
-            let commands = settle::for_source(current.context(), scope, &chosen);
+        if keeps_copy {
+            let commands = rules::for_source(current.context(), scope, &chosen);
             overwrite_source(server, source, commands, caller).await?;
         }
         settle_here(server, scope, source, &chosen, settlement.keep).await?;
@@ -123,9 +112,71 @@ pub(super) async fn settle(
     };
     wait_briefly_while(has_open_conflict).await;
 
+    log_settled(&settled, settlement.keep, permissions);
+    Ok(settled)
+}
+
+/// True if the copy of `scope` must catch up with its source before the `chosen` rows are settled.
+/// If no row was chosen, every scope must, because the conflicts that the operator means may appear
+/// only once replication has caught up.
+fn must_await(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
+    chosen.is_empty() || has_chosen_row(scope, chosen)
+}
+
+/// True if the operator has named the rows, and so accepts the risk of undoing a newer write.
+fn accepts_risk(settlement: &Settlement) -> bool {
+    !settlement.names.is_empty()
+}
+
+/// Checks that this datacenter's versions of the `chosen` rows may overwrite those of the source.
+///
+/// Returns only the chosen rows in the `awaited` scopes. A conflict in another scope stays open,
+/// because nothing shows that this copy is up to date in that scope.
+fn check_keeping_copy(
+    current: &CurrentContext,
+    settlement: &Settlement,
+    chosen: BTreeSet<RowId>,
+    awaited: Vec<AwaitedScope>,
+) -> Result<BTreeSet<RowId>, CallError> {
+    let scopes: Vec<_> = awaited.iter().map(|awaited| &awaited.scope).collect();
+    let chosen = rows_in_scopes(chosen, &scopes);
+    if !accepts_risk(settlement) {
+        for awaited_scope in awaited {
+            check_heads(current, &chosen, awaited_scope)?;
+        }
+    }
+    // The source must also get the ACL policies and roles to which the chosen rows refer, and its
+    // configuration entries must stay valid.
+    rules::check_links(current.context(), &chosen)?;
+    rules::check_entries(current.context(), &chosen)?;
+    Ok(chosen)
+}
+
+/// Fails if the heads show that another datacenter may have a newer write to a `chosen` row in the
+/// `awaited` scope.
+fn check_heads(
+    current: &CurrentContext,
+    chosen: &BTreeSet<RowId>,
+    awaited: AwaitedScope,
+) -> Result<(), SettleError> {
+    if !has_chosen_row(&awaited.scope, chosen) {
+        return Ok(());
+    }
+    let rows = (&awaited.scope, chosen);
+    rules::check_source(
+        current.context(),
+        rows,
+        (&awaited.source, &awaited.source_head),
+    )?;
+    for (peer, head) in awaited.peer_heads? {
+        rules::check_peer(current.context(), rows, (&peer, &head))?;
+    }
+    Ok(())
+}
+
+fn log_settled(settled: &Differences, keep: Side, permissions: &Permissions) {
     if settled.count > 0 {
         let rows = settled.count;
-        let keep = settlement.keep;
         let accessor = permissions.accessor();
         tracing::info!(
             rows,
@@ -134,32 +185,17 @@ pub(super) async fn settle(
             "an operator has resolved the differences between replicated data and its source"
         );
     }
-    Ok(settled)
-}
-
-/// Fails if the heads show that another datacenter may have a newer write to a row in `chosen`.
-fn check_heads(
-    current: &CurrentContext,
-    chosen: &BTreeSet<RowId>,
-    heads: ScopeHeads,
-) -> Result<(), SettleError> {
-    let rows = (&heads.scope, chosen);
-    settle::check_source(current.context(), rows, (&heads.source, &heads.source_head))?;
-    for (peer, head) in heads.peer_heads? {
-        settle::check_peer(current.context(), rows, (&peer, &head))?;
-    }
-    Ok(())
 }
 
 /// Finds the conflicts that `settlement` selects. Returns the snapshot of this server's state that
 /// was searched, and the ids of the rows.
-fn choose(
+fn choose_rows(
     server: &Server,
     permissions: &Permissions,
     settlement: &Settlement,
 ) -> Result<(CurrentContext, BTreeSet<RowId>), SettleError> {
     let current = CurrentContext::of(server);
-    let chosen = settle::choose(current.context(), permissions, settlement)?;
+    let chosen = rules::choose(current.context(), permissions, settlement)?;
     Ok((current, chosen))
 }
 
@@ -204,9 +240,9 @@ async fn await_changes(
         after: cursor(),
         detail: CopyDetail::Position,
     };
-    let token = CurrentContext::of(server).context().token();
+    let replication_token = CurrentContext::of(server).context().token();
     let wait_index = None;
-    let answer = follow::changes(server, source, query, &token, wait_index).await;
+    let answer = follow::changes(server, source, query, &replication_token, wait_index).await;
     let advice = match scope {
         CopyScope::Keys(_) => "",
         _ => ". If it is lost, `tribune operator promote -force` keeps this copy's rows",
@@ -220,6 +256,8 @@ async fn await_changes(
     // Two log positions can be compared only within one epoch. Each election, restore or recovery
     // begins a new epoch.
     let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
+    // Without news, the source has not changed this scope since the cursor, so there is nothing to
+    // wait for.
     let has_caught_up = wait_briefly_while(|| answer.has_news && !has_arrived()).await;
     if has_caught_up {
         Ok(answer.head)
@@ -321,7 +359,7 @@ async fn settle_here(
     keep: Side,
 ) -> Result<(), CallError> {
     for _ in 0..ATTEMPTS_MAX {
-        let commands = settle::for_copy(CurrentContext::of(server).context(), scope, chosen, keep);
+        let commands = rules::for_copy(CurrentContext::of(server).context(), scope, chosen, keep);
         let is_stored = store(server, source, commands)
             .await
             .map_err(|error| error.to_string())?;

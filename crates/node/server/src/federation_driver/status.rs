@@ -1,12 +1,13 @@
-//! Computes the status of replication between datacenters, for the datacenter reports, the
-//! diagnosis, `/v1/acl/replication` and the metrics. All four get the lag and the main failure from
-//! `condition`, and add what their format has room for.
+//! Computes the status of replication between datacenters, for the datacenter reports (`report`),
+//! the diagnosis (`states`), `/v1/acl/replication` (`of_tokens`) and the metrics. All four get the
+//! lag and the main failure from `condition`, and add what their format has room for.
 //!
 //! A *copy* is a set of rows that this datacenter replicates from another one, its *source*. The
-//! copy's *scope* says which rows: access control, the mesh's configuration entries, or the keys
-//! with one prefix. Only keys can have a source other than the primary datacenter. A row that
-//! differs from the source's is a *conflict* or *difference*. Either an operator must settle it, or
-//! it is a *revocation*: a token that was revoked here, and that the primary has yet to delete.
+//! copy's *scope* says which rows: ACL data (`Access`, or `Policies` if tokens are left out), the
+//! mesh's configuration entries, or the keys with one prefix.
+//!
+//! A row that differs from the source's is a *difference*, which the state calls a conflict. It is
+//! either for an operator *to settle*, or a *revocation* that the primary has yet to apply.
 
 use std::time::Duration;
 
@@ -35,8 +36,27 @@ struct Condition {
     failure: Option<String>,
 }
 
+/// Whether the status of a copy appears in a datacenter's report.
+enum Inclusion {
+    Included,
+    /// The caller has asked about other data.
+    NotAskedFor,
+    /// The caller may not read the replicated keys, so the report is marked as incomplete.
+    Forbidden,
+}
+
+/// Whether the other datacenters agree with this one about which is the primary.
+#[derive(PartialEq, Eq)]
+enum Agreement {
+    /// No other datacenter names a primary, or this one has no use for a primary.
+    Unknown,
+    Agreed,
+    Disputed,
+}
+
 /// Returns how far the replication of `scope` from the datacenter `source` lags, and why it fails
-/// if it does. `permissions` limit what the error text reveals.
+/// if it does. `permissions` limit what the error text reveals, and are `None` if no token is
+/// known.
 fn condition(
     server: &Server,
     current: &CurrentContext,
@@ -66,22 +86,26 @@ fn condition(
 
     // Report only one failure, the first of these: why this datacenter cannot become the primary as
     // configured, why replication fails, or why the primary's CA roots are missing.
-    let mut failure = None;
-    if follows_primary {
-        failure = lock(&state(server).reconciler)
-            .obstacle()
-            .map(str::to_owned);
-    }
-    if failure.is_none() {
-        failure = copy_error;
-    }
-    if failure.is_none() && *scope == CopyScope::Entries {
-        failure = server.profile.calls.mesh.root_error();
-    }
+    let obstacle = if follows_primary {
+        promotion_obstacle(server)
+    } else {
+        None
+    };
+    let root_error = || match scope {
+        CopyScope::Entries => server.profile.calls.mesh.root_error(),
+        _ => None,
+    };
+    let failure = obstacle.or(copy_error).or_else(root_error);
     Condition {
         lag: behind_since.map(|since| current.now.saturating_sub(since)),
         failure,
     }
+}
+
+/// Returns why this datacenter cannot become the primary as configured, if that is the case.
+fn promotion_obstacle(server: &Server) -> Option<String> {
+    let reconciler = lock(&state(server).reconciler);
+    reconciler.obstacle().map(str::to_owned)
 }
 
 /// True if the rows in `scope` can be replicated only from the primary datacenter.
@@ -89,9 +113,9 @@ fn follows_primary(scope: &CopyScope) -> bool {
     !matches!(scope, CopyScope::Keys(_))
 }
 
-/// Returns a status message about the rows in `scope` that differ between this datacenter and the
-/// one that it replicates from, or `None` if there are none. The message names the rows only if the
-/// caller may read them.
+/// Returns a status message about all differences between the copy of `scope` and its source: both
+/// those to settle and the revocations. The message names the rows only if the caller may read
+/// them.
 fn differences_summary(
     current: &CurrentContext,
     scope: &CopyScope,
@@ -122,9 +146,9 @@ pub(super) fn subject(scope: &CopyScope) -> String {
     .to_owned()
 }
 
-/// Reports the state of this datacenter, and of its replication from other datacenters. Replicated
-/// key prefixes are included only if they overlap `wanted_prefix`. A caller without permissions
-/// sees only what `/v1/acl/replication` shows to everybody.
+/// Reports the state of this datacenter, and of its replication from other datacenters.
+/// `wanted_prefix` limits the report to some keys, and is empty to report everything. A caller
+/// without `permissions` sees only what `/v1/acl/replication` shows to everybody.
 pub fn report(
     server: &Server,
     wanted_prefix: &str,
@@ -138,26 +162,18 @@ pub fn report(
     let mut bad_token_failure = bad_token_on_other_servers(server, is_operator);
     for (scope, source) in current.context().sources() {
         let prefix = prefix(&scope);
-        match scope {
-            CopyScope::Entries if !wanted_prefix.is_empty() => continue,
-            CopyScope::Keys(_) => {
-                let overlaps =
-                    prefix.starts_with(wanted_prefix) || wanted_prefix.starts_with(&prefix);
-                if !overlaps {
-                    continue;
-                }
-                // The caller must be an operator, or be allowed to read the keys that are under
-                // both prefixes. One prefix starts with the other, so `max` returns the longer.
-                let longer_prefix = prefix.as_str().max(wanted_prefix);
-                let permission = Resource::Key.read(longer_prefix);
-                let may_read = is_operator
-                    || permissions.is_some_and(|permissions| permissions.allows(permission));
-                if !may_read {
-                    incomplete = true;
-                    continue;
-                }
+        let may_read = |keys: &str| {
+            is_operator
+                || permissions
+                    .is_some_and(|permissions| permissions.allows(Resource::Key.read(keys)))
+        };
+        match inclusion(&scope, &prefix, wanted_prefix, &may_read) {
+            Inclusion::Included => {}
+            Inclusion::NotAskedFor => continue,
+            Inclusion::Forbidden => {
+                incomplete = true;
+                continue;
             }
-            _ => {}
         }
 
         let Condition { lag, failure } = condition(server, &current, &scope, &source, permissions);
@@ -189,6 +205,35 @@ pub fn report(
     }
 }
 
+/// Decides whether the copy of `scope`, whose name is `prefix`, belongs in a report about the keys
+/// under `wanted_prefix`. `may_read` tells whether the caller may see the status of a key prefix.
+fn inclusion(
+    scope: &CopyScope,
+    prefix: &str,
+    wanted_prefix: &str,
+    may_read: &dyn Fn(&str) -> bool,
+) -> Inclusion {
+    let is_about_keys = !wanted_prefix.is_empty();
+    match scope {
+        CopyScope::Entries if is_about_keys => Inclusion::NotAskedFor,
+        CopyScope::Entries | CopyScope::Access | CopyScope::Policies => Inclusion::Included,
+        CopyScope::Keys(_) => {
+            let overlaps = prefix.starts_with(wanted_prefix) || wanted_prefix.starts_with(prefix);
+            if !overlaps {
+                return Inclusion::NotAskedFor;
+            }
+            // The caller must be allowed to see the keys that are under both prefixes. One prefix
+            // starts with the other, so `max` returns the longer.
+            let longer_prefix = prefix.max(wanted_prefix);
+            if may_read(longer_prefix) {
+                Inclusion::Included
+            } else {
+                Inclusion::Forbidden
+            }
+        }
+    }
+}
+
 /// Returns the status of each kind of data that this datacenter replicates (ACLs, configuration
 /// entries, and each KV prefix), for diagnosing the cluster. The error messages do not name
 /// individual rows.
@@ -217,7 +262,7 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
 }
 
 pub(crate) fn is_primary_disputed(server: &Server) -> bool {
-    is_disputed(server, &CurrentContext::of(server)) == Some(true)
+    agreement(server, &CurrentContext::of(server)) == Agreement::Disputed
 }
 
 /// Returns a message for the replication status if other servers of this datacenter have a
@@ -251,26 +296,28 @@ fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     }
     // A claim is the record of a promotion of some datacenter to primary.
     let has_moved = current.context().was_primary() || current.context().claim().is_some();
-    has_moved || is_disputed(server, current) == Some(true)
+    has_moved || agreement(server, current) == Agreement::Disputed
 }
 
-/// Returns whether another datacenter disagrees with this one about which is the primary. To find
-/// out, this reads the gossip tags of the live remote servers that have the same `acl.enabled`
-/// setting as this server.
-///
-/// Returns `None` if none of those tags names a primary. Also returns `None` if this datacenter has
-/// neither ACLs nor a mesh, and so has no use for a primary.
-fn is_disputed(server: &Server, current: &CurrentContext) -> Option<bool> {
+/// Compares the primary that this datacenter follows with the one that other datacenters name. This
+/// reads the gossip tags of the live remote servers that have the same `acl.enabled` setting as
+/// this server.
+fn agreement(server: &Server, current: &CurrentContext) -> Agreement {
     if !current.settings.has_acl && !current.settings.has_mesh {
-        return None;
+        return Agreement::Unknown;
     }
-    reconcile::other_members(server)
+    let any_differs = reconcile::other_members(server)
         .iter()
         .filter(|member| member.status == MemberStatus::Alive)
         .filter(|member| has_acl(member) == current.settings.has_acl)
         .filter_map(|member| member.tags.get(PRIMARY))
         .map(|primary| primary != current.context().primary())
-        .reduce(|any_differs, differs| any_differs || differs)
+        .reduce(|any_differs, differs| any_differs || differs);
+    match any_differs {
+        None => Agreement::Unknown,
+        Some(false) => Agreement::Agreed,
+        Some(true) => Agreement::Disputed,
+    }
 }
 
 /// Returns the name of the datacenter that owns the ACL data, which is the primary datacenter.
@@ -312,8 +359,8 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     response.role_index = status.index.0;
     response.token_index = if has_all_tokens { status.index.0 } else { 0 };
     response.last_success_ms = status.last_success_ms;
-    // Report the most recent error even if replication has recovered, so that the operator can see
-    // what went wrong. `set_error` replaces the text if there is a current problem.
+    // Start with the most recent error even if replication has recovered, so that the operator can
+    // see what went wrong. `show_current_problem` then adjusts its text and time.
     if let Some((at_ms, reason)) = status.last_error {
         response.last_error_ms = at_ms;
         response.error = reason.text(permissions);
@@ -332,7 +379,7 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     if failure.is_none() && is_primary_unrelated {
         failure = differences.clone();
     }
-    set_error(&mut response, failure, differences);
+    show_current_problem(&mut response, failure, differences);
     response
 }
 
@@ -342,7 +389,11 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
 /// Clients assume that replication works if its last success is more recent than its last error. So
 /// the time of the last error is moved to match: to at least that of the last success if there is a
 /// failure, and to before it otherwise.
-fn set_error(status: &mut ReplicationStatus, failure: Option<String>, differences: Option<String>) {
+fn show_current_problem(
+    status: &mut ReplicationStatus,
+    failure: Option<String>,
+    differences: Option<String>,
+) {
     if let Some(reason) = failure {
         status.last_error_ms = status.last_error_ms.max(status.last_success_ms);
         status.error = reason;
@@ -359,7 +410,9 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
     let server = server.clone();
     registry.compute(move |gauges| {
         let current = CurrentContext::of(&server);
-        if let Some(is_disputed) = is_disputed(&server, &current) {
+        let agreement = agreement(&server, &current);
+        if agreement != Agreement::Unknown {
+            let is_disputed = agreement == Agreement::Disputed;
             gauges.push(ComputedGauge {
                 name: "copies.primary_disputed",
                 labels: Vec::new(),

@@ -1,11 +1,12 @@
-//! Routes a write to the datacenter that owns its rows.
+//! Routes a write to the datacenter that owns its rows: this one, or the primary.
 //!
-//! The primary datacenter owns the rows that other datacenters, the secondaries, copy from it. A
-//! datacenter that is sent a write for rows that it does not own answers `Refusal::NotOwner`, with
-//! the name of the owner. An `Origin` identifies a write, so that a retry is applied only once.
+//! `write` retries, `attempt` chooses where the write goes, and `pass_on` forwards it. A datacenter
+//! that is sent a write for the primary's rows, but is not the primary, answers `Refusal::NotOwner`
+//! with the primary's name. An `Origin` identifies a write, so that a retry is applied only once.
+//! An `Err` passes on a `ClusterError`. A failure that needs its own message is a refusal.
 //!
 //! Invariant: only the server that received a write from a client forwards it. Any other datacenter
-//! applies the write or reports the owner, so no write can travel in a loop.
+//! applies the write or names the primary, so no write can travel in a loop.
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tribune_cluster::{ClusterError, Write};
@@ -41,11 +42,11 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
     if matches!(command, Command::Acl(_)) {
         return true;
     }
-    // KV keys that are replicated from another datacenter are read-only here, so a command that may
-    // write keys must be checked.
-    let may_write_keys = !matches!(command, Command::Session(_) | Command::Catalog(_));
+    // KV keys that are replicated from another datacenter are read-only here, so a command must be
+    // checked against them. The check does not restrict commands about sessions or the catalog.
+    let needs_key_check = !matches!(command, Command::Session(_) | Command::Catalog(_));
     let has_replicated_keys = || !state(server).settings.load().key_sources.is_empty();
-    if may_write_keys && has_replicated_keys() {
+    if needs_key_check && has_replicated_keys() {
         return true;
     }
     token_lookup::is_needed(server, caller)
@@ -55,9 +56,6 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
 /// that are replicated from there. While the role of primary passes to another datacenter, a
 /// client's write is retried for up to `MOVE_WAIT_MAX`. The argument `write` holds the options,
 /// such as the caller.
-///
-/// Only this function waits and retries. `attempt` chooses where the write goes, and `pass_on`
-/// follows redirects.
 pub async fn write(
     server: &Server,
     mut command: Command,
@@ -84,24 +82,28 @@ pub async fn write(
         let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else {
             return Ok(outcome);
         };
-        match sender {
-            // The refusal names the primary, so the secondary can send the write there itself.
-            WriteSender::Secondary => return Ok(outcome),
-            // A change of configuration entries cannot be sent again, because the entries from
-            // which it was computed may have changed. The refusal makes the caller recompute it.
-            _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
-            // The role of primary is probably just moving, so route the write again after a pause.
-            WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
-            // Use a plain error message if the time for retrying a client's write has run out, or
-            // if the sender is too old to decode `NotOwner`.
-            WriteSender::Client | WriteSender::EarlierSecondary => {
-                return Ok(refused(format!(
-                    "the datacenters disagree about which is the primary, and {primary:?} was \
-                     named last: see `tribune operator datacenters`"
-                )));
-            }
+        if sender_handles_not_owner(sender, &command) {
+            return Ok(outcome);
         }
+        let may_retry = sender == WriteSender::Client && Instant::now() < until;
+        if !may_retry {
+            return Ok(refused(format!(
+                "the datacenters disagree about which is the primary, and {primary:?} was \
+                 named last: see `tribune operator datacenters`"
+            )));
+        }
+        // The role of primary is probably just moving, so route the write again after a pause.
+        sleep(POLL_INTERVAL).await;
     }
+}
+
+/// True if `Refusal::NotOwner` is returned as it is, because the sender of `command` acts on it.
+///
+/// A secondary sends the write to the primary that the refusal names. A change of configuration
+/// entries comes from a server's mesh code, which must compute it again, because the entries on
+/// which it was based may have changed.
+fn sender_handles_not_owner(sender: WriteSender, command: &Command) -> bool {
+    sender == WriteSender::Secondary || matches!(command, Command::Entries(_))
 }
 
 /// Returns the name of the auth method that `command` has deleted, if it has deleted one.
@@ -131,9 +133,9 @@ async fn attempt(
         let current = CurrentContext::of(server);
         // Replication does not delete a row that the source datacenter never had. So `route` must
         // recognise such rows, to have their deletion applied here.
-        let is_own = |id: &_| state(server).is_own(&current.view, id);
+        let exists_only_here = |id: &_| state(server).is_own(&current.view, id);
         (
-            route(current.context(), command, &write.caller, &is_own),
+            route(current.context(), command, &write.caller, &exists_only_here),
             current.context().primary().to_owned(),
         )
     };
@@ -156,8 +158,10 @@ async fn attempt(
         Route::Refuse(outcome) => Ok(outcome),
         Route::Here => write_here().await,
         // Another datacenter has already forwarded this write, and forwarding it again could send
-        // it in a loop. Tell the sender which datacenter we consider the primary.
-        _ if sender != WriteSender::Client => Ok(Outcome::Refused(Refusal::NotOwner(primary))),
+        // it in a loop. Apply nothing, and name the datacenter that we consider the primary.
+        Route::Primary | Route::PrimaryAndHere if sender != WriteSender::Client => {
+            Ok(Outcome::Refused(Refusal::NotOwner(primary)))
+        }
         Route::Primary => pass_on(server, primary, command, write, origin).await,
         // The write deletes a row that exists here, but that the primary datacenter never had.
         Route::PrimaryAndHere => {

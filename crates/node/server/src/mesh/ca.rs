@@ -2,9 +2,12 @@
 //!
 //! The primary datacenter signs the certificates of services (*leaves*) with its root. A secondary
 //! signs them with a key of its own, for which the primary has issued an intermediate certificate.
-//! When a root is replaced (*rotated*), the old root *cross-signs* the new one, so that proxies
-//! which know only the old root accept the new leaves. A secondary stores the primary's roots and
-//! that certificate in `MeshCa::primary`, which is `None` in an established primary.
+//! It stores that and the primary's roots in `MeshCa::primary`. When a root is replaced
+//! (*rotated*), the old root *cross-signs* the new one, so that proxies which know only the old
+//! root accept the new leaves. `signing_certificate` lists the states that a datacenter can be in.
+//!
+//! The *configuration* is the operator's JSON. `CaSettings` is its parsed form, with defaults from
+//! the server's files (`mesh().settings`).
 
 use std::fmt::Display;
 use std::sync::PoisonError;
@@ -32,20 +35,25 @@ use tribune_state::mesh_ca::{CaChange, CaRoot, ConnectCommand, LeafKind, MeshCa,
 use tribune_state::{Command, Secret, View};
 
 use super::{MeshError, MeshHost, ledger, newest_view, promotion, propose};
+use crate::federation_driver::CurrentContext;
 
 /// The burst size of the rate limit for signing certificates, expressed as a time. With a limit of
 /// 50 per second, a burst of one second lets a server sign about 50 certificates at once.
 const BURST: Duration = Duration::from_secs(1);
+/// The longest interval between two signatures. It matches the lowest rate that an operator may
+/// set, 0.1 per second.
+const SIGNING_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The maximum length of the name of a service that asks for a certificate.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The CA configuration that an operator has set, or `None` if none is stored.
 pub(super) fn stored_config(view: &View) -> Result<Option<RawConfig>, MeshError> {
-    parse_config(view.mesh_ca().config.as_ref())
+    decode_json(view.mesh_ca().config.as_ref())
 }
 
-/// Parses a configuration. `null` stands for a request without `Config`, so it sets nothing.
-fn parse_config(json: Option<&Secret<String>>) -> Result<Option<RawConfig>, MeshError> {
+/// Decodes the JSON of a CA configuration, without checking its fields. `null` stands for a request
+/// without `Config`, so it sets nothing.
+fn decode_json(json: Option<&Secret<String>>) -> Result<Option<RawConfig>, MeshError> {
     let Some(json) = json else {
         return Ok(None);
     };
@@ -57,8 +65,8 @@ fn parse_config(json: Option<&Secret<String>>) -> Result<Option<RawConfig>, Mesh
 /// Parses the CA configuration that is stored in the cluster. Lifetimes that it omits come from the
 /// server's configuration files. Parsing can fail, because a configuration from a Consul snapshot
 /// is stored without validation.
-fn parse_stored(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, MeshError> {
-    let config = parse_config(ca.config.as_ref())?.unwrap_or_default();
+fn stored_settings(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, MeshError> {
+    let config = decode_json(ca.config.as_ref())?.unwrap_or_default();
     CaSettings::parse(&config, file_lifetimes).map_err(|error| {
         MeshError::Refused(format!(
             "the stored configuration of the CA is invalid, so set it again with `tribune connect \
@@ -69,7 +77,7 @@ fn parse_stored(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, Me
 
 /// Fails if the stored configuration is invalid, in which case [`settings`] ignores it.
 pub(super) fn check_stored(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<(), MeshError> {
-    parse_stored(ca, file_lifetimes)?;
+    stored_settings(ca, file_lifetimes)?;
     Ok(())
 }
 
@@ -78,7 +86,7 @@ pub(super) fn check_stored(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<(),
 /// stop all signing, and every service's certificate would expire.
 pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
     let file_lifetimes = server.mesh().settings.lifetimes;
-    parse_stored(view.mesh_ca(), file_lifetimes)
+    stored_settings(view.mesh_ca(), file_lifetimes)
         .unwrap_or_else(|_| CaSettings::of_files(file_lifetimes))
 }
 
@@ -143,7 +151,7 @@ pub(super) async fn configure(
     let view = newest_view(server).await?;
     let file_lifetimes = server.mesh().settings.lifetimes;
     let failed = |error: &dyn Display| format!("error configuring provider: {error}");
-    let fields = parse_config(Some(&config))?.unwrap_or_default();
+    let fields = decode_json(Some(&config))?.unwrap_or_default();
     let old = settings(server, &view);
     let new = CaSettings::parse(&fields, file_lifetimes).map_err(|error| failed(&error))?;
     new.check(file_lifetimes).map_err(|error| failed(&error))?;
@@ -184,8 +192,9 @@ pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
 /// configuration cannot be parsed, because we then cannot tell whether it contains one.
 fn rotation_settings(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, MeshError> {
     let settings = CaSettings {
+        // Without an operator's key to reuse, `new_root` generates one.
         private_key: String::new(),
-        ..parse_stored(ca, file_lifetimes)?
+        ..stored_settings(ca, file_lifetimes)?
     };
     if !settings.root_cert.is_empty() {
         return Err(
@@ -197,7 +206,8 @@ fn rotation_settings(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSetting
 }
 
 /// Stores `ca`. If `root` differs from the active root, it is cross-signed and becomes the active
-/// one.
+/// one. Fails if another write has changed the CA since `view`, even if the cross-signing has read
+/// a newer state.
 async fn apply_change(
     server: &dyn MeshHost,
     view: &View,
@@ -236,14 +246,17 @@ async fn apply_change(
 /// the new key. Without that signature, the secondary could not issue service certificates with the
 /// key.
 async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
-    let current = server.context();
+    let snapshot = server.context();
+    let federation = snapshot.context();
     // A secondary datacenter has joined the mesh if it has received the primary's CA roots, or if
     // it was once the primary itself.
-    let has_joined = view.mesh_ca().primary.is_some() || current.context().was_primary();
-    if current.context().is_primary() || !has_joined || !server.mesh().settings.is_enabled {
+    let has_joined = view.mesh_ca().primary.is_some() || federation.was_primary();
+    let needs_signature =
+        !federation.is_primary() && has_joined && server.mesh().settings.is_enabled;
+    if !needs_signature {
         return Ok(());
     }
-    let primary = current.context().primary();
+    let primary = federation.primary();
     let Some(report) = ledger::ask_for_report(server, primary).await else {
         let message = format!(
             "cannot replace the root: the primary datacenter {primary:?} must sign the new key, \
@@ -349,12 +362,11 @@ pub(super) fn rotation_spread(server: &dyn MeshHost) -> Duration {
 }
 
 /// The interval between two signatures at the configured rate. A rate of 0 means no limit: its
-/// reciprocal is infinite, so the conversion fails and the interval is zero. The cap of ten seconds
-/// matches the lowest rate that an operator may set, 0.1 per second.
+/// reciprocal is infinite, so the conversion fails and the interval is zero.
 fn signing_interval(settings: &CaSettings) -> Duration {
     Duration::try_from_secs_f64(settings.leaves_per_s.recip())
         .unwrap_or_default()
-        .min(10 * BURST)
+        .min(SIGNING_INTERVAL_MAX)
 }
 
 /// Applies the rate limit `CSRMaxPerSecond` to one request to sign a certificate. Returns false if
@@ -397,17 +409,8 @@ pub(super) async fn sign_leaf(
     let trust = view.trust();
     check_host_names(&view, service, host_names)?;
 
-    // Choose the CA certificate under which the key of `local_root` signs. A secondary needs the
-    // intermediate from the primary, because the mesh does not trust its own root. A former
-    // primary's root is still trusted, so it uses that root until it receives an intermediate.
-    let current = server.context();
-    let signing_certificate = match &view.mesh_ca().primary {
-        Some(from_primary) => from_primary.chain.first(),
-        None if current.context().is_primary() || current.context().was_primary() => {
-            Some(&local_root.root_cert)
-        }
-        None => None,
-    };
+    let snapshot = server.context();
+    let signing_certificate = signing_certificate(&snapshot, view.mesh_ca(), local_root);
     let Some((signing_certificate, trusted_root)) = signing_certificate.zip(trust.active()) else {
         let last_error = server.mesh().last_root_error();
         let reason = last_error
@@ -432,6 +435,26 @@ pub(super) async fn sign_leaf(
         trust,
         index: view.index(),
     })
+}
+
+/// Returns the CA certificate under which the key of `local_root` signs leaves:
+///
+/// - A secondary uses the intermediate from the primary, because the mesh does not trust its own
+///   root. So does a promoted datacenter, until `signing_view` has given it a new root.
+/// - The primary uses its root. So does a former primary until it receives an intermediate, because
+///   its root is still trusted.
+/// - Any other secondary without an intermediate cannot sign, and gets `None`.
+fn signing_certificate<'a>(
+    snapshot: &CurrentContext,
+    ca: &'a MeshCa,
+    local_root: &'a CaRoot,
+) -> Option<&'a String> {
+    if let Some(from_primary) = &ca.primary {
+        return from_primary.chain.first();
+    }
+    let federation = snapshot.context();
+    let is_root_trusted = federation.is_primary() || federation.was_primary();
+    is_root_trusted.then_some(&local_root.root_cert)
 }
 
 /// Fails unless each name is a host of the ingress gateway `service`, or a wildcard for its hosts.

@@ -2,7 +2,8 @@
 //! certificates, and copies the roots from the primary datacenter. See ADR 30.
 //!
 //! The primary datacenter owns the shared configuration entries, so any other one (a secondary)
-//! forwards writes of them to it. The role of primary can move to another datacenter.
+//! forwards writes of them to it. "Owner" and "source" in names refer to the primary, a role that
+//! can move to another datacenter.
 //!
 //! A request enters at `call`, which retries while that role moves. `carry_out` makes one attempt,
 //! and dispatches by the kind of request. A write of entries then goes to `store`, which validates
@@ -60,8 +61,8 @@ pub(super) trait MeshHost: Cluster {
     /// Waits briefly until all servers support the mesh. Returns false if one still runs an earlier
     /// version.
     fn await_upgrade(&self) -> BoxFuture<'_, bool>;
-    /// Returns a snapshot of this server's settings, state and role. The snapshot tells, for
-    /// example, which datacenter is the primary.
+    /// Returns a snapshot of this server's settings, state and role. The snapshot's own `context`
+    /// method answers questions about the federation, such as which datacenter is the primary.
     fn context(&self) -> CurrentContext;
     /// The names of this datacenter and of all others that this server knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
@@ -137,7 +138,7 @@ impl From<&str> for MeshError {
 /// such a call is never forwarded again.
 pub(super) fn call(
     server: &dyn MeshHost,
-    call: MeshCall,
+    mesh_call: MeshCall,
     caller: Caller,
     is_passed_on: bool,
 ) -> PendingResult<'_, CallOutcome> {
@@ -146,14 +147,14 @@ pub(super) fn call(
         loop {
             // Writes and forwarded calls are for the primary datacenter, so wait until it is clear
             // which datacenter that is.
-            if is_passed_on || matches!(call, MeshCall::Write(_)) {
+            if is_passed_on || matches!(mesh_call, MeshCall::Write(_)) {
                 server.await_owner(until).await;
             }
             // Do not retry a forwarded call here: the secondary retries when it gets this error.
             if is_passed_on && !is_primary(server) {
                 return not_primary_error(server).into_outcome();
             }
-            match carry_out(server, call.clone(), caller.clone()).await {
+            match carry_out(server, mesh_call.clone(), caller.clone()).await {
                 // Another datacenter is just taking over the role of primary, so try again shortly.
                 Err(MeshError::NotPrimary(_)) if Instant::now() < until => sleep(MOVE_PAUSE).await,
                 result => {
@@ -168,7 +169,8 @@ pub(super) fn call(
 
 /// True if this server's datacenter is the primary.
 fn is_primary(server: &dyn MeshHost) -> bool {
-    server.context().context().is_primary()
+    let snapshot = server.context();
+    snapshot.context().is_primary()
 }
 
 /// The error which says that this server's datacenter is not the primary.
@@ -181,23 +183,25 @@ fn not_primary_error(server: &dyn MeshHost) -> MeshError {
 /// not retry.
 async fn carry_out(
     server: &dyn MeshHost,
-    call: MeshCall,
+    mesh_call: MeshCall,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    if call == MeshCall::Status {
+    if mesh_call == MeshCall::Status {
         let denies_by_default = server.mesh().settings.denies_by_default;
         return Ok(MeshOutcome::Status {
             denies_by_default,
             rotation_spread: ca::rotation_spread(server),
         });
     }
-    if call == MeshCall::RootReport {
+    if mesh_call == MeshCall::RootReport {
         let view = newest_view(server).await?;
-        let report = RootReport::of(ca::context(server, &view));
+        let ca_state = ca::context(server, &view);
+        let report = RootReport::of(ca_state);
         return Ok(MeshOutcome::RootReport(Box::new(report)));
     }
 
-    let is_about_entries = matches!(call, MeshCall::Write(_) | MeshCall::DryRun(_));
+    // Only the calls about the CA need the mesh to be enabled.
+    let is_about_entries = matches!(mesh_call, MeshCall::Write(_) | MeshCall::DryRun(_));
     if !server.mesh().settings.is_enabled && !is_about_entries {
         return Err(tribune_api::messages::CONNECT_DISABLED.into());
     }
@@ -208,14 +212,14 @@ async fn carry_out(
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }
-    if let MeshCall::Write(write) = &call
+    if let MeshCall::Write(write) = &mesh_call
         && !is_primary(server)
     {
         return pass_on::write(server, write, caller).await;
     }
 
     let permissions = server.permissions(caller, Consistency::Default).await?;
-    match call {
+    match mesh_call {
         MeshCall::Write(write) => store_as_primary(server, &permissions, write.into()).await,
         MeshCall::DryRun(write) => dry_run(server, &permissions, write.into()).await,
         MeshCall::SignLeaf(request) => {
@@ -234,13 +238,12 @@ async fn carry_out(
         MeshCall::ForgetDatacenter(name) => {
             require_operator(&permissions)?;
             ledger::forget_here(server, &name).await?;
-            Ok(MeshOutcome::Written(Vec::new()))
+            Ok(done())
         }
         MeshCall::SetCaConfig(config) => {
             require_operator(&permissions)?;
-            ca::configure(server, config)
-                .await
-                .map(|()| MeshOutcome::Written(Vec::new()))
+            ca::configure(server, config).await?;
+            Ok(done())
         }
         // `Status` and `RootReport` cannot get here: they were answered above, without a token.
         MeshCall::CaConfig | MeshCall::Status | MeshCall::RootReport => {
@@ -250,8 +253,19 @@ async fn carry_out(
     }
 }
 
+/// The outcome of a successful call that changes no configuration entries, and has nothing to
+/// return.
+fn done() -> MeshOutcome {
+    MeshOutcome::Written(Vec::new())
+}
+
 fn require_operator(permissions: &tribune_state::Permissions) -> Result<(), Denial> {
     permissions.require(Resource::Operator.write(""))
+}
+
+/// The outcome of a write of configuration entries whose check-and-set index does not match.
+fn cas_mismatch() -> MeshOutcome {
+    MeshOutcome::NotNow
 }
 
 /// Checks the permissions for a call that secondary datacenters make with their replication token.
@@ -299,18 +313,13 @@ fn store<'a>(
         let _guard = guard.map_err(|_| ClusterError::Overloaded)?;
         loop {
             let Some(changes) = check(server, permissions, write.clone()).await? else {
-                return Ok(MeshOutcome::NotNow);
+                return Ok(cas_mismatch());
             };
             let keys = changed_keys(&changes);
-            let command = if !keys.is_empty() {
-                Some(Command::Entries(changes.into()))
-            } else if server.is_source() {
-                // The write changes nothing in this datacenter. If it deletes an entry that does
-                // not exist here, still commit the deletion. Replication then removes the entry
-                // from any secondary datacenter that has it.
-                absent_deletion(&write, &changes)
+            let command = if keys.is_empty() {
+                deletion_for_secondaries(server, &write, &changes)
             } else {
-                None
+                Some(Command::Entries(changes.into()))
             };
             let Some(command) = command else {
                 return Ok(MeshOutcome::Written(keys));
@@ -327,6 +336,21 @@ fn store<'a>(
     })
 }
 
+/// Returns the command to commit for a `write` that changes nothing in this datacenter, if any. The
+/// deletion of an entry that does not exist here is still committed, so that replication removes
+/// the entry from any secondary datacenter that has it.
+fn deletion_for_secondaries(
+    server: &dyn MeshHost,
+    write: &EntryWrite,
+    changes: &EntryCommand,
+) -> Option<Command> {
+    if server.is_source() {
+        absent_deletion(write, changes)
+    } else {
+        None
+    }
+}
+
 /// Validates a write of configuration entries without storing anything. On success, returns
 /// `MeshOutcome::Written` with the keys of the entries that would change.
 ///
@@ -341,7 +365,7 @@ async fn dry_run(
     let _guard = guard.map_err(|_| ClusterError::Overloaded)?;
     match check(server, permissions, write).await? {
         Some(command) => Ok(MeshOutcome::Written(changed_keys(&command))),
-        None => Ok(MeshOutcome::NotNow),
+        None => Ok(cas_mismatch()),
     }
 }
 
@@ -388,13 +412,13 @@ fn changed_keys(command: &EntryCommand) -> Vec<EntryKey> {
 async fn ask_primary(
     server: &dyn MeshHost,
     primary: &str,
-    call: MeshCall,
+    mesh_call: MeshCall,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
     match server
         .link(primary)
         .await?
-        .call(ServerCall::MeshOfPrimary(call.into()), caller)
+        .call(ServerCall::MeshOfPrimary(mesh_call.into()), caller)
         .await?
     {
         CallOutcome::Mesh(outcome) => Ok(outcome),
@@ -408,7 +432,7 @@ async fn ask_primary(
 fn ask_datacenter<'a>(
     server: &'a dyn MeshHost,
     name: &'a str,
-    call: MeshCall,
+    mesh_call: MeshCall,
     caller: Caller,
 ) -> BoxFuture<'a, Result<MeshOutcome, MeshError>> {
     Box::pin(async move {
@@ -416,7 +440,7 @@ fn ask_datacenter<'a>(
             server
                 .link(name)
                 .await?
-                .call(ServerCall::Mesh(call.into()), caller)
+                .call(ServerCall::Mesh(mesh_call.into()), caller)
                 .await
         };
         let Ok(outcome) = timeout(DIAL_LONGEST, ask).await else {
@@ -430,7 +454,8 @@ fn ask_datacenter<'a>(
     })
 }
 
-/// Returns a view of the state that includes every acknowledged write.
+/// Returns a view of the state that includes every acknowledged write. Fails if there is no leader,
+/// and with `Overloaded` if this server is too far behind the leader to provide such a view.
 async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
     // Make a consistent read to learn the newest committed log position. The rows that it returns
     // are not needed.

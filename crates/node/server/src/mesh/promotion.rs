@@ -25,10 +25,11 @@ use super::{MeshError, MeshHost, ask_datacenter, ca, ledger, propose};
 
 /// The CA settings that this datacenter would have after becoming the primary, when it inherits the
 /// settings of the current primary.
-struct SettingsAfterPromotion {
+struct Merged {
     /// The CA's `Config` once this datacenter is the primary, or `None` if it does not change.
     config: Option<RawConfig>,
-    settings: CaSettings,
+    /// The parsed settings with which the CA will sign.
+    ca_settings: CaSettings,
     /// Messages for the operator about the CA settings that would be lost if this datacenter became
     /// the primary.
     conflicts: Vec<String>,
@@ -75,11 +76,12 @@ pub(crate) async fn obstacles(
     caller: &Caller,
     is_planned: bool,
 ) -> Vec<String> {
-    let current = server.context();
-    if current.context().is_primary() || !server.mesh().settings.is_enabled {
+    let snapshot = server.context();
+    let federation = snapshot.context();
+    if federation.is_primary() || !server.mesh().settings.is_enabled {
         return Vec::new();
     }
-    let primary = current.context().primary();
+    let primary = federation.primary();
     let fetched = if is_planned {
         ask_primary_for_settings(server, primary, caller).await
     } else {
@@ -87,21 +89,22 @@ pub(crate) async fn obstacles(
     };
     let view = server.state();
     let stored_copy = &view.connect().ledger().primary_settings;
-    let primary_settings = fetched.as_ref().unwrap_or(stored_copy);
-    let SettingsAfterPromotion {
-        settings,
+    let shared_by_primary = fetched.as_ref().unwrap_or(stored_copy);
+    let Merged {
+        ca_settings: merged_settings,
         mut conflicts,
         ..
-    } = match settings_after_promotion(server, &view, primary_settings) {
-        Ok(after) => after,
+    } = match merge_with_primary(server, &view, shared_by_primary) {
+        Ok(merged) => merged,
         Err(error) => return vec![error.to_string()],
     };
-    // A promotion inherits only the stored copy of the primary's settings. Fetching the settings
-    // updates that copy, unless a server in either datacenter runs an older version of Tribune.
-    let cannot_be_inherited = primary_settings != stored_copy;
+    // A promotion inherits only the stored copy of the primary's settings. The fetch above has
+    // written that copy, unless a server in either datacenter runs an older version of Tribune.
+    let is_copy_outdated = shared_by_primary != stored_copy;
     // Nothing is lost if this datacenter already uses the same certificate lifetimes and signing
     // rate as the primary.
-    if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
+    let would_change_values = || !merged_settings.has_values_of(&ca::settings(server, &view));
+    if is_copy_outdated && would_change_values() {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
              version cannot pass them on: upgrade both datacenters, or set the same values with \
@@ -140,17 +143,18 @@ async fn ask_primary_for_settings(
     })
 }
 
-/// Merges the primary's CA settings into this datacenter's CA config, as a promotion would. If the
-/// merged config is invalid, this datacenter keeps its own settings, and the result's `conflicts`
-/// reports the problem.
-fn settings_after_promotion(
+/// Merges the primary's CA settings into this datacenter's CA config, as a promotion would.
+///
+/// Fails if a setting cannot be parsed. If the merged settings can be parsed but do not fit
+/// together, this datacenter keeps its own, and the result's `conflicts` reports the problem.
+fn merge_with_primary(
     server: &dyn MeshHost,
     view: &View,
-    primary_settings: &SharedSettings,
-) -> Result<SettingsAfterPromotion, MeshError> {
+    shared_by_primary: &SharedSettings,
+) -> Result<Merged, MeshError> {
     let local = own_settings(server, view)?;
     let handover = Handover {
-        primary: primary_settings,
+        primary: shared_by_primary,
         promoted: &local,
     };
     let conflicts = handover
@@ -158,14 +162,14 @@ fn settings_after_promotion(
         .iter()
         .map(ToString::to_string)
         .collect();
-    let mut after = SettingsAfterPromotion {
+    let mut merged = Merged {
         config: None,
-        settings: ca::settings(server, view),
+        ca_settings: ca::settings(server, view),
         conflicts,
     };
     let inherited = handover.inherited();
     if inherited.is_empty() {
-        return Ok(after);
+        return Ok(merged);
     }
 
     let mut config = ca::stored_config(view)?.unwrap_or_default();
@@ -178,32 +182,32 @@ fn settings_after_promotion(
     }
     config.sort_keys();
     let file_lifetimes = server.mesh().settings.lifetimes;
-    let settings = CaSettings::parse(&config, file_lifetimes)?;
-    match settings.check(file_lifetimes) {
+    let ca_settings = CaSettings::parse(&config, file_lifetimes)?;
+    match ca_settings.check(file_lifetimes) {
         Ok(()) => {
-            after.config = Some(config);
-            after.settings = settings;
+            merged.config = Some(config);
+            merged.ca_settings = ca_settings;
         }
-        Err(error) => after.conflicts.push(format!(
+        Err(error) => merged.conflicts.push(format!(
             "the settings of the primary's CA do not fit those of the promoted datacenter: {error}"
         )),
     }
-    Ok(after)
+    Ok(merged)
 }
 
-/// Makes this datacenter's CA the root CA of the mesh, after a promotion. `our_trust` contains the
-/// roots and the chain that it used as a secondary.
+/// Makes this datacenter's CA the root CA of the mesh, after a promotion. `old_primary_trust`
+/// contains the roots and the chain that this datacenter received from the old primary.
 pub(super) async fn inherit(
     server: &dyn MeshHost,
     view: &View,
-    our_trust: &Trust,
+    old_primary_trust: &Trust,
 ) -> Result<(), MeshError> {
-    let context = ca::context(server, view);
-    let SettingsAfterPromotion {
+    let ca_state = ca::context(server, view);
+    let Merged {
         config,
-        settings,
+        ca_settings,
         conflicts,
-    } = settings_after_promotion(server, view, &context.ledger().primary_settings)?;
+    } = merge_with_primary(server, view, &ca_state.ledger().primary_settings)?;
     let mut mesh_ca = MeshCa {
         primary: None,
         ..view.mesh_ca().clone()
@@ -213,23 +217,24 @@ pub(super) async fn inherit(
     }
     // Keep the old CA roots trusted until the service certificates from before the promotion have
     // expired. Twice their lifetime leaves a safety margin.
-    let leaves_end_s = context
+    let leaves_end_s = ca_state
         .now_s
-        .saturating_add_unsigned(2 * context.service_life.as_secs());
+        .saturating_add_unsigned(2 * ca_state.service_life.as_secs());
     mesh_ca.earlier_leaves_end_s = mesh_ca.earlier_leaves_end_s.max(leaves_end_s);
 
-    // Create the root that replaces the old primary's. There is no `successor` if this datacenter
-    // was the primary before, and the mesh still trusts its root from that time.
+    // Create the root that replaces the old primary's. `successor` gives its name, and the
+    // certificates that link it to the earlier roots (`cross_signed`). There is no `successor` if
+    // this datacenter was the primary before, and the mesh still trusts its root from that time.
     let mut new_root = None;
-    if let Some(successor) = promotion::successor(context)
-        && let Some(old_primary_root) = our_trust.active()
+    if let Some(successor) = promotion::successor(ca_state)
+        && let Some(old_primary_root) = old_primary_trust.active()
     {
         let local_root = rotation::active_root(view)?;
         new_root = Some(signing::promoted_root(
             local_root,
             successor.name,
             &old_primary_root.root_cert,
-            settings.lifetimes.root,
+            ca_settings.lifetimes.root,
         )?);
         mesh_ca.cross_signed = successor.cross_signed;
     }
@@ -241,7 +246,7 @@ pub(super) async fn inherit(
     };
     let command = Command::Connect(ConnectCommand::Inherit(
         change.into(),
-        our_trust.roots.clone(),
+        old_primary_trust.roots.clone(),
     ));
     // The takeover has no effect if a concurrent write has changed the CA. The next call of
     // `ca::signing_view` then tries again, unless that write has completed the takeover.

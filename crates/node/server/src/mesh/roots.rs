@@ -53,24 +53,21 @@ pub fn run(server: Server) -> Task {
         loop {
             primary_changes.mark_unchanged();
             let is_primary = federation_driver::is_primary(&server);
-            let failure = match update_roots_and_wait(&server, is_primary).await {
-                Ok(()) => None,
-                Err(MeshError::Cluster(error)) => {
-                    Some(federation_driver::source_error(error).to_string())
-                }
-                Err(error) => Some(error.to_string()),
-            };
-            let failing_since = mesh.set_root_error(failure.clone());
-            let (Some(reason), Some(failing_since)) = (failure, failing_since) else {
-                // The update has succeeded. In a secondary, it has already waited for the next
-                // change. In the primary it returns at once, so wait here to avoid a busy loop.
+            let Err(error) = update_roots_and_wait(&server, is_primary).await else {
+                mesh.set_root_error(None);
                 last_logged.clear();
+                // In a secondary, the update has already waited for the next change. In the primary
+                // it returns at once, so wait here to avoid a busy loop.
                 if is_primary {
                     let _ = tokio::time::timeout(QUIET_TIME_MAX, primary_changes.changed()).await;
                 }
                 continue;
             };
-            if failing_since.elapsed() > WARN_AFTER && reason != last_logged {
+
+            let reason = explain(error);
+            let failing_since = mesh.set_root_error(Some(reason.clone()));
+            let has_lasted = failing_since.is_some_and(|since| since.elapsed() > WARN_AFTER);
+            if has_lasted && reason != last_logged {
                 tracing::warn!(
                     why = reason,
                     "cannot update the mesh's roots: the server will retry"
@@ -82,6 +79,19 @@ pub fn run(server: Server) -> Task {
     })
 }
 
+/// Tells the operator why the CA roots could not be updated.
+fn explain(error: MeshError) -> String {
+    match error {
+        MeshError::Cluster(error) => federation_driver::source_error(error).to_string(),
+        error => error.to_string(),
+    }
+}
+
+/// True if this datacenter stores CA roots that it has received from a primary datacenter.
+fn has_roots_from_primary(view: &View) -> bool {
+    view.mesh_ca().primary.is_some()
+}
+
 /// In a secondary datacenter, copies the primary's CA roots, and then waits a limited time for the
 /// CA to change in either datacenter.
 ///
@@ -91,7 +101,7 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
     if is_primary {
         // A primary that still stores the roots of another primary has only just been promoted.
         // `signing_view` creates the root of its own that it needs.
-        let was_promoted = server.view().mesh_ca().primary.is_some();
+        let was_promoted = has_roots_from_primary(&server.view());
         if was_promoted {
             ca::signing_view(server).await?;
         }
@@ -148,6 +158,7 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
         primary: primary_name.clone(),
         is_leader: context.is_leader,
     };
+    // Do not keep the old snapshot of the state in memory during the wait.
     drop(current);
     let local_change = async {
         while UpdateInputs::of(server) == inputs {
@@ -235,17 +246,22 @@ async fn wanted_trust(
         chain,
     });
     let is_stored = reusable.is_some() && reusable == view.mesh_ca().primary;
-    // If the primary's clock was ahead, this datacenter's intermediate certificate may not be valid
-    // yet. The leader then asks the primary for a new one, even if the roots are unchanged.
-    let needs_valid_intermediate = current.context().is_leader
-        && chains::has_early_signer(ca::context(server, view), primary_trust);
-    if is_stored && !needs_valid_intermediate {
-        return Ok(None);
-    }
+
+    // Only the leader changes the roots. A follower reports a difference as an error, so that the
+    // operator sees it on this server too.
     if !current.context().is_leader {
+        if is_stored {
+            return Ok(None);
+        }
         return Err(
             "this datacenter's leader has not stored the primary's roots: see its log".into(),
         );
+    }
+    // If the primary's clock was ahead, this datacenter's intermediate certificate may not be valid
+    // yet. A new one is then needed, even if the roots are unchanged.
+    let is_not_valid_yet = chains::has_early_signer(ca::context(server, view), primary_trust);
+    if is_stored && !is_not_valid_yet {
+        return Ok(None);
     }
     if reusable.is_some() && !is_stored {
         return Ok(reusable);
@@ -256,14 +272,6 @@ async fn wanted_trust(
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    // True if this datacenter is taking over as the primary, but has never had the mesh's roots,
-    // for example because it has lost its data.
-    let is_promoted_without_roots = view
-        .copies()
-        .ownership()
-        .is_some_and(|owner| owner.is_taking_over)
-        && view.mesh_ca().primary.is_none()
-        && !current.context().was_primary();
     match ask_primary(server, primary_name, call, token.clone()).await {
         // Like the stored intermediate certificate, the new one is not valid yet. It is no better,
         // so keep the stored one.
@@ -282,12 +290,23 @@ async fn wanted_trust(
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
         // The old primary has stepped down, and refuses to sign. Store its roots anyway, with an
         // empty chain, or this datacenter would start a new trust domain once it is the primary.
-        Err(MeshError::NotPrimary(_)) if is_promoted_without_roots => Ok(Some(Trust {
+        Err(MeshError::NotPrimary(_)) if is_promoted_without_roots(&current) => Ok(Some(Trust {
             chain: Vec::new(),
             roots: primary_trust.roots.clone(),
         })),
         Err(error) => Err(error),
     }
+}
+
+/// True if this datacenter is taking over as the primary, but has never had the mesh's roots, for
+/// example because it has lost its data.
+fn is_promoted_without_roots(current: &CurrentContext) -> bool {
+    let view = current.context().view;
+    let is_taking_over = view
+        .copies()
+        .ownership()
+        .is_some_and(|owner| owner.is_taking_over);
+    is_taking_over && !has_roots_from_primary(view) && !current.context().was_primary()
 }
 
 /// Checks that this secondary datacenter may start to trust the primary's CA roots.
@@ -305,11 +324,12 @@ async fn check_may_adopt_roots(
     view: &View,
     primary_trust: &Trust,
 ) -> Result<(), MeshError> {
-    let has_roots = view.mesh_ca().primary.is_some();
+    let has_roots = has_roots_from_primary(view);
     if has_roots && trust_domain(&view.trust()) == trust_domain(primary_trust) {
         return Ok(());
     }
-    if !federation_driver::is_current(server).await? {
+    let has_replicated_all_changes = federation_driver::is_current(server).await?;
+    if !has_replicated_all_changes {
         return Err("the primary's configuration entries are not copied yet".into());
     }
     if !has_roots {

@@ -2,8 +2,8 @@
 //! and performs the TLS handshake unless the route passes TLS through to the instance.
 //!
 //! A listener may require TLS (`has_tls`), and may serve only TCP routes and no HTTP (`is_tcp`).
-//! With TLS, `admit_with_tls` picks the route by server name, and ends in `pass_through` or
-//! `terminate_tls`. On other TCP listeners, `admit_by_first_byte` first looks for a handshake.
+//! With TLS, `admit_with_tls` finds the route by server name, and `choose_handling` decides what
+//! follows. On other TCP listeners, `admit_by_first_byte` first looks for a handshake.
 //!
 //! An `Entry` is a route in the routing table. A plain route is a TCP route that needs no TLS.
 //!
@@ -64,6 +64,17 @@ struct NewConnection<'a> {
     is_postgres: bool,
 }
 
+/// What happens to a connection that has started a TLS handshake.
+enum TlsHandling {
+    /// The TCP route gets the encrypted bytes, and the instance completes the handshake.
+    PassThrough(Arc<Entry>),
+    /// The balancer completes the handshake, and the TCP route gets the decrypted bytes.
+    DecryptForTcp(Arc<Entry>),
+    /// The balancer completes the handshake, and routes each HTTP request separately.
+    DecryptForHttp,
+    Refuse(Rejection),
+}
+
 /// Why a new client connection is closed before any of its traffic is proxied.
 #[derive(Debug, thiserror::Error)]
 enum Rejection {
@@ -98,7 +109,8 @@ impl PortAdmission {
     /// Logs a rejection at debug level. One that the operator can fix is logged as a warning with
     /// advice, at most once in `WARNING_INTERVAL_S`.
     fn log(&self, peer: SocketAddr, rejection: &Rejection) {
-        let warning = match rejection {
+        // The text completes the sentence "a load balancer refused ...".
+        let refused_and_advice = match rejection {
             Rejection::Header(_) => Some(
                 "a proxy: enable the PROXY protocol there, or remove it from proxy_protocol_from",
             ),
@@ -107,7 +119,7 @@ impl PortAdmission {
             ),
             _ => None,
         };
-        if let Some(warning) = warning
+        if let Some(warning) = refused_and_advice
             && let now_s = now_s()
             && now_s.abs_diff(self.warned_at_s.load(Relaxed)) >= WARNING_INTERVAL_S
         {
@@ -244,25 +256,42 @@ impl NewConnection<'_> {
             .server_name()
             .unwrap_or_default()
             .to_owned();
+        let tcp_route = self.find_route(Some(&server_name)).await;
+        let tcp_route = match self.choose_handling(tcp_route) {
+            TlsHandling::PassThrough(entry) => return Ok(self.pass_through(entry)),
+            TlsHandling::Refuse(rejection) => {
+                self.start.refuse(&UNRECOGNIZED_NAME).await?;
+                return Err(rejection);
+            }
+            TlsHandling::DecryptForTcp(entry) => Some(entry),
+            TlsHandling::DecryptForHttp => None,
+        };
+        self.terminate_tls(hello, &server_name, tcp_route).await
+    }
+
+    /// Decides what to do with a TLS connection, given the TCP route that matches it, if any.
+    fn choose_handling(&self, tcp_route: Option<Arc<Entry>>) -> TlsHandling {
         let listener = &self.port.listener;
-        let is_decrypted = |transport| match transport {
+        let Some(entry) = tcp_route else {
+            return if listener.is_tcp {
+                TlsHandling::Refuse(Rejection::NoRoute)
+            } else {
+                TlsHandling::DecryptForHttp
+            };
+        };
+        let is_decrypted = match entry.route.transport {
             Transport::TlsTerminated => true,
+            // This route forwards connections whatever they contain, so the balancer removes TLS
+            // only if the listener itself requires it.
             Transport::Tcp => listener.has_tls,
             _ => false,
         };
-        match self.find_route(Some(&server_name)).await {
-            Some(entry) if self.is_postgres && !is_decrypted(entry.route.transport) => {
-                self.start.refuse(&UNRECOGNIZED_NAME).await?;
-                Err(Rejection::PostgresPassthrough)
-            }
-            Some(entry) if !is_decrypted(entry.route.transport) => Ok(self.pass_through(entry)),
-            None if listener.is_tcp => {
-                self.start.refuse(&UNRECOGNIZED_NAME).await?;
-                Err(Rejection::NoRoute)
-            }
-            // Either `entry` is a TCP route that forwards decrypted data, or no TCP route matches
-            // and the connection carries HTTPS.
-            entry => self.terminate_tls(hello, &server_name, entry).await,
+        if is_decrypted {
+            TlsHandling::DecryptForTcp(entry)
+        } else if self.is_postgres {
+            TlsHandling::Refuse(Rejection::PostgresPassthrough)
+        } else {
+            TlsHandling::PassThrough(entry)
         }
     }
 
@@ -306,8 +335,9 @@ impl NewConnection<'_> {
         if from_settings.is_some() || is_for_https {
             return from_settings;
         }
-        // Wait for the routes in service tags. If that takes too long, the connection gets no TCP
-        // route.
+        // Wait for the routes in service tags. If that takes too long, the connection is treated
+        // like one that no TCP route matches: a TCP listener refuses it, and any other serves it as
+        // HTTPS.
         let has_read_all_tags = shared.completion().await;
         if has_read_all_tags { find() } else { None }
     }
@@ -364,6 +394,7 @@ impl NewConnection<'_> {
         let handshake = Handshake::of(tls_connection, client_verifier);
         let is_authenticated = handshake.subject(&routing).is_some();
         let session = match entry {
+            // Over HTTP, the client certificate is checked against the route of each request.
             None => HttpSession::open(port.clone(), addresses, Some(handshake)),
             Some(entry) if needs_certificate(&routing, &entry.route) && !is_authenticated => {
                 stream.shutdown().await?;

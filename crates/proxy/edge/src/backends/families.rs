@@ -45,8 +45,8 @@ pub(super) struct Families {
 
 struct CachedFamily {
     family: Weak<Family>,
-    /// Supplies the server name for TLS handshakes. It is set only for a service in the mesh.
-    server_name: Option<ServerNameSource>,
+    /// Supplies the server name for TLS handshakes, or is `None` for a service outside the mesh.
+    mesh_server_name: Option<ServerNameSource>,
 }
 
 /// Describes how a backend connects to its instances. Backends with equal keys share one `Family`.
@@ -62,8 +62,9 @@ struct FamilyKey {
     /// True for a server outside the catalog, such as an authentication server. The load balancer's
     /// timeouts and TLS settings for service instances do not apply to it.
     is_external: bool,
-    /// The service, tags and filter that select the instances. They are quoted in the error message
-    /// when no instance is available.
+    /// The service, tags and filter that select the instances. The family's settings carry them for
+    /// the error message when no instance is available, so each such selection needs its own
+    /// family.
     selected: Option<Selected>,
 }
 
@@ -88,9 +89,9 @@ struct Selected {
 
 /// The TLS settings for connections to instances.
 struct FamilyTls {
-    config: Arc<ClientConfig>,
-    /// Supplies the server name for TLS handshakes. It is set only for a service in the mesh.
-    server_name: Option<ServerNameSource>,
+    client_config: Arc<ClientConfig>,
+    /// Supplies the server name for TLS handshakes, or is `None` for a service outside the mesh.
+    mesh_server_name: Option<ServerNameSource>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -129,10 +130,7 @@ impl Families {
 
     /// Creates a backend that has no instances yet. Logs the error and returns `None` on failure.
     pub fn backend(&mut self, key: &BackendKey, is_tcp: bool) -> Option<Arc<Backend>> {
-        let family_key = FamilyKey {
-            is_tcp,
-            ..FamilyKey::of(key, &self.config.balancer)
-        };
+        let family_key = FamilyKey::of(key, is_tcp, &self.config.balancer);
         let mut backend = ok_or_log(
             &key.service,
             self.backend_in_family(&family_key, &key.service),
@@ -144,16 +142,7 @@ impl Families {
     /// Creates a backend for one server outside the catalog, such as an authentication server.
     /// `verifies` says whether its certificate is checked. Logs the error on failure.
     pub fn server(&mut self, address: &str, has_tls: bool, verifies: bool) -> Option<Arc<Backend>> {
-        let security = if has_tls {
-            Security::Tls { verifies }
-        } else {
-            Security::Plain
-        };
-        let family_key = FamilyKey {
-            security,
-            is_external: true,
-            ..FamilyKey::default()
-        };
+        let family_key = FamilyKey::external(has_tls, verifies);
         let backend = ok_or_log(address, self.backend_in_family(&family_key, address))?;
         let id = address.to_owned();
         let address = address.to_owned();
@@ -177,14 +166,18 @@ impl Families {
         ok_or_log(BY_HOST, self.create_by_host())
     }
 
+    /// Creates the backend for `service = "*"` in a family of its own, which is not cached. Only a
+    /// new family provides the receiver of selected services. The backend's key has no options, so
+    /// the balancer's settings apply unchanged.
     fn create_by_host(&self) -> Result<(Arc<Backend>, mpsc::Receiver<Instances>), BackendError> {
         let Config {
             balancer,
             own_place,
             ..
         } = &*self.config;
-        let family_key = FamilyKey::of(&BackendKey::of(BY_HOST), balancer);
-        let tls = build_tls(&self.config, &family_key)?.map(|tls| tls.config);
+        let is_tcp = false;
+        let family_key = FamilyKey::of(&BackendKey::of(BY_HOST), is_tcp, balancer);
+        let tls = build_tls(&self.config, &family_key)?.map(|tls| tls.client_config);
         let (family, selected_services) = Family::new(balancer.clone(), tls, own_place.clone())?;
         let mut backend = Backend::member(&family, BY_HOST);
         backend.lifetimes = self.lifetimes(&family_key);
@@ -198,13 +191,13 @@ impl Families {
         family_key: &FamilyKey,
         service: &str,
     ) -> Result<Backend, BackendError> {
-        let (family, server_name) = match self.find_live(family_key) {
+        let (family, mesh_server_name) = match self.find_live(family_key) {
             Some(existing) => existing,
             None => self.create_family(family_key)?,
         };
         let mut backend = Backend::member(&family, service);
         backend.is_http2 = family_key.is_http2;
-        backend.server_name = server_name;
+        backend.server_name = mesh_server_name;
         backend.lifetimes = self.lifetimes(family_key);
         backend.preamble = family_key.proxy_protocol.map(proxy_protocol::writer);
         Ok(backend)
@@ -213,7 +206,7 @@ impl Families {
     /// Returns the cached family for `family_key`, or `None` if no backend uses one at the moment.
     fn find_live(&self, family_key: &FamilyKey) -> Option<(Arc<Family>, Option<ServerNameSource>)> {
         let cached = self.by_key.get(family_key)?;
-        Some((cached.family.upgrade()?, cached.server_name.clone()))
+        Some((cached.family.upgrade()?, cached.mesh_server_name.clone()))
     }
 
     /// Returns the function that decides how long each connection to an instance may be used, based
@@ -231,8 +224,8 @@ impl Families {
         &mut self,
         family_key: &FamilyKey,
     ) -> Result<(Arc<Family>, Option<ServerNameSource>), BackendError> {
-        let (tls, server_name) = match self.cached_tls(family_key)? {
-            Some(tls) => (Some(tls.config), tls.server_name),
+        let (tls, mesh_server_name) = match self.cached_tls(family_key)? {
+            Some(tls) => (Some(tls.client_config), tls.mesh_server_name),
             None => (None, None),
         };
         let settings = family_key.settings(&self.config.balancer);
@@ -240,10 +233,10 @@ impl Families {
         self.prune_dropped_families();
         let cached = CachedFamily {
             family: Arc::downgrade(&family),
-            server_name: server_name.clone(),
+            mesh_server_name: mesh_server_name.clone(),
         };
         self.by_key.insert(family_key.clone(), cached);
-        Ok((family, server_name))
+        Ok((family, mesh_server_name))
     }
 
     /// Forgets the families that have been dropped, but only when the map's size is a power of two.
@@ -265,20 +258,36 @@ impl Families {
         };
         if let Some(tls) = self.instance_tls.get(&verifies) {
             return Ok(Some(FamilyTls {
-                config: tls.clone(),
-                server_name: None,
+                client_config: tls.clone(),
+                mesh_server_name: None,
             }));
         }
         let built = build_tls(&self.config, family_key)?;
         if let Some(tls) = &built {
-            self.instance_tls.insert(verifies, tls.config.clone());
+            self.instance_tls
+                .insert(verifies, tls.client_config.clone());
         }
         Ok(built)
     }
 }
 
 impl FamilyKey {
-    fn of(key: &BackendKey, balancer: &LoadBalancer) -> FamilyKey {
+    /// Returns the family key for a server outside the catalog.
+    fn external(has_tls: bool, verifies: bool) -> FamilyKey {
+        let security = if has_tls {
+            Security::Tls { verifies }
+        } else {
+            Security::Plain
+        };
+        FamilyKey {
+            security,
+            is_external: true,
+            ..FamilyKey::default()
+        }
+    }
+
+    /// Returns the family key for the backend `key` of a service in the catalog.
+    fn of(key: &BackendKey, is_tcp: bool, balancer: &LoadBalancer) -> FamilyKey {
         let has_tls = match key.protocol {
             InstanceProtocol::Default => balancer.instance_tls,
             InstanceProtocol::Http | InstanceProtocol::H2c => false,
@@ -298,6 +307,7 @@ impl FamilyKey {
         };
         let uses_tagged_name = has_tls && !key.is_mesh && balancer.instance_server_name.is_empty();
         FamilyKey {
+            is_tcp,
             security,
             tagged_server_name: if uses_tagged_name {
                 tagged_name(key)
@@ -314,7 +324,7 @@ impl FamilyKey {
                 }),
                 _ => None,
             },
-            ..FamilyKey::default()
+            is_external: false,
         }
     }
 
@@ -356,8 +366,8 @@ impl FamilyKey {
 /// Returns the TLS server name from Fabio's tag option `host=NAME`, which sets both the `Host`
 /// header and the name that the instance must have in TLS.
 fn tagged_name(key: &BackendKey) -> Option<String> {
-    // Only routes from service tags may have been written for Fabio. For a route from the
-    // configuration file, a fixed `Host` header has no effect on TLS.
+    // Only routes from service tags (`Subset::Declared`) may have been written for Fabio. For a
+    // route from the configuration file, a fixed `Host` header has no effect on TLS.
     let (Subset::Declared(_), HostHeader::Fixed(fixed)) = (&key.subset, &key.host) else {
         return None;
     };
@@ -372,10 +382,10 @@ fn build_tls(config: &Config, family_key: &FamilyKey) -> Result<Option<FamilyTls
         Security::Plain => return Ok(None),
         Security::Mesh { ref service } => {
             let mesh = config.mesh.as_ref().ok_or(BackendError::NoIdentity)?;
-            let (tls, server_name) = mesh(service, &config.balancer.datacenter)?;
+            let (tls, mesh_server_name) = mesh(service, &config.balancer.datacenter)?;
             return Ok(Some(FamilyTls {
-                config: tls,
-                server_name: Some(server_name),
+                client_config: tls,
+                mesh_server_name: Some(mesh_server_name),
             }));
         }
         Security::Tls { verifies } if family_key.is_external => {
@@ -393,8 +403,8 @@ fn build_tls(config: &Config, family_key: &FamilyKey) -> Result<Option<FamilyTls
     match roots_error {
         Some(error) => Err(error.into()),
         None => Ok(Some(FamilyTls {
-            config: Arc::new(tls),
-            server_name: None,
+            client_config: Arc::new(tls),
+            mesh_server_name: None,
         })),
     }
 }

@@ -1,9 +1,10 @@
 //! The backends that routes use. A backend is a set of instances to which routes send traffic.
 //!
-//! A route reaches its backend through a `Slot`. If a service *declares* routes in its tags, the
-//! backend's instances arrive with those tags. Otherwise the backend has a catalog query of its
-//! own, a `Source`. A change only marks a service as *stale*, and `Backends::fill` later updates
-//! the backends of stale services.
+//! A route reaches its backend through a `Slot`. The backend's current instances are a `Selection`,
+//! with a `Target` for each. A change only marks a service as *stale*, and `Backends::fill` later
+//! updates its backends. If a service *declares* routes in its tags, their instances arrive with
+//! those tags. Other backends need a catalog query, which a `Source` identifies and a
+//! `CatalogWatch` runs. A declared route into the mesh needs both: the query finds the sidecars.
 //!
 //! Invariant: a backend lasts as long as any route uses its key. What has been learned about an
 //! instance carries over to the next backend that connects to it in the same way.
@@ -62,15 +63,29 @@ pub(crate) struct Backends {
     /// The catalog rows of each service that defines routes in its service tags, by service name.
     declared: SortedMap<String, Rows>,
     /// The catalog queries that backends need, with their latest results.
-    followed: SortedMap<Source, Followed>,
+    queries: SortedMap<Source, QueryState>,
     /// The catalog queries that have not been started yet.
-    new_sources: VecDeque<Source>,
+    unstarted_queries: VecDeque<Source>,
     /// Wakes the task that starts catalog queries, when a new query is needed.
     watch_waker: Option<Waker>,
-    /// The services whose backends need a new list of instances. Each service maps to its backends
-    /// that were just removed, so that the remaining ones can inherit per-instance state such as
-    /// counters and ejections.
-    stale: SortedMap<String, Vec<Arc<Slot>>>,
+    stale: StaleServices,
+}
+
+/// The services whose backends need a new list of instances.
+#[derive(Default)]
+struct StaleServices {
+    /// Has an entry for each stale service, with its backends that were just removed, if any. The
+    /// remaining backends inherit their per-instance state, such as counters and ejections.
+    removed_by_service: SortedMap<String, Vec<Arc<Slot>>>,
+}
+
+impl StaleServices {
+    /// Marks `service` as stale, and returns the list of its removed backends.
+    fn mark(&mut self, service: &str) -> &mut Vec<Arc<Slot>> {
+        self.removed_by_service
+            .entry(service.to_owned())
+            .or_default()
+    }
 }
 
 /// A stable handle through which a route reaches its backend. A reload can swap the backend inside,
@@ -84,14 +99,14 @@ pub(crate) struct Slot {
 
 /// A catalog query that a backend needs.
 #[derive(Default)]
-struct Followed {
+struct QueryState {
     /// The latest result of the catalog query, or `None` until the first one has arrived.
     rows: Option<Rows>,
     /// Dropping this sender tells the query's `CatalogWatch` that it is no longer needed.
     needed: watch::Sender<()>,
 }
 
-impl Followed {
+impl QueryState {
     /// True while a task is running this catalog query. The task's `CatalogWatch` holds a receiver
     /// of the channel `needed`, so the channel is open for exactly that long.
     fn is_running(&self) -> bool {
@@ -110,10 +125,10 @@ impl Backends {
             }),
             named_by_host: None,
             declared: SortedMap::new(),
-            followed: SortedMap::new(),
-            new_sources: VecDeque::new(),
+            queries: SortedMap::new(),
+            unstarted_queries: VecDeque::new(),
             watch_waker: None,
-            stale: SortedMap::new(),
+            stale: StaleServices::default(),
         };
         backends.renew_by_host();
         backends
@@ -127,7 +142,7 @@ impl Backends {
         }
         let is_new_datacenter = config.balancer.datacenter != earlier.balancer.datacenter;
         if is_new_datacenter {
-            self.followed.clear();
+            self.queries.clear();
         }
         for ((key, is_tcp), slot) in &self.slots {
             let backend = self.families.backend(key, *is_tcp);
@@ -141,7 +156,7 @@ impl Backends {
                 backend.replace(backend.selection().take_over(&old_selection, now()));
             }
             slot.backend.store(backend);
-            self.stale.entry(key.service.clone()).or_default();
+            self.stale.mark(&key.service);
         }
         self.renew_by_host();
     }
@@ -150,7 +165,7 @@ impl Backends {
     /// if necessary. A new backend gets its instances with the next [`Backends::fill`].
     pub fn slot(&mut self, key: &BackendKey, is_tcp: bool) -> Arc<Slot> {
         let slot = self.slots.entry((key.clone(), is_tcp)).or_insert_with(|| {
-            self.stale.entry(key.service.clone()).or_default();
+            self.stale.mark(&key.service);
             Arc::new(Slot {
                 key: key.clone(),
                 backend: self.families.backend(key, is_tcp).into(),
@@ -175,7 +190,7 @@ impl Backends {
     pub fn remove(&mut self, key: &BackendKey) {
         // Keep the removed backends until the next `fill`, so that the service's other backends can
         // take over what they know about each instance, such as its failures.
-        let removed = self.stale.entry(key.service.clone()).or_default();
+        let removed = self.stale.mark(&key.service);
         for is_tcp in [FOR_HTTP, FOR_TCP] {
             if let Some(slot) = self.slots.remove(&(key.clone(), is_tcp)) {
                 removed.push(slot);
@@ -234,7 +249,7 @@ impl Backends {
     /// Marks the instance lists of this service's backends as outdated, so that the next
     /// [`Backends::fill`] rebuilds them.
     pub fn mark_stale(&mut self, service: &str) {
-        self.stale.entry(service.to_owned()).or_default();
+        self.stale.mark(service);
     }
 
     /// When a service's instances vanish from the catalog, the load balancer keeps using them for a
@@ -269,7 +284,7 @@ impl Backends {
     /// Gives the backends of the stale services their current instances. Also starts the catalog
     /// queries that those backends need, and stops the unused ones.
     pub fn fill(&mut self, table: &Table) {
-        for (service, removed) in std::mem::take(&mut self.stale) {
+        for (service, removed) in std::mem::take(&mut self.stale.removed_by_service) {
             self.update_queries(&service);
             self.fill_service(&service, &removed, table);
         }
@@ -277,13 +292,13 @@ impl Backends {
 
     /// Returns the next catalog query that a backend needs and that is not running yet.
     pub fn poll_watch_request(&mut self, context: &mut Context<'_>) -> Poll<CatalogWatchRequest> {
-        while let Some(source) = self.new_sources.pop_front() {
-            if let Some(followed) = self.followed.get(&source)
-                && !followed.is_running()
+        while let Some(source) = self.unstarted_queries.pop_front() {
+            if let Some(query) = self.queries.get(&source)
+                && !query.is_running()
             {
                 return CatalogWatchRequest::Backends {
                     source,
-                    needed: followed.needed.subscribe(),
+                    needed: query.needed.subscribe(),
                 }
                 .into();
             }
@@ -299,8 +314,8 @@ impl Backends {
     }
 
     fn set_followed(&mut self, source: &Source, rows: Rows) {
-        if let Some(followed) = self.followed.get_mut(source) {
-            followed.rows = Some(rows);
+        if let Some(query) = self.queries.get_mut(source) {
+            query.rows = Some(rows);
             self.mark_stale(&source.service);
         }
     }
@@ -331,7 +346,7 @@ impl Backends {
             ..Source::default()
         };
         let from_first = self
-            .followed
+            .queries
             .iter_from(Bound::Included(&first))
             .map(|(source, _)| source);
         let existing: SortedSet<Source> = from_first
@@ -339,11 +354,11 @@ impl Backends {
             .cloned()
             .collect();
         for source in existing.iter().filter(|source| !needed.contains(*source)) {
-            self.followed.remove(source);
+            self.queries.remove(source);
         }
         for source in needed.iter().filter(|source| !existing.contains(*source)) {
-            self.followed.insert(source.clone(), Followed::default());
-            self.new_sources.push_back(source.clone());
+            self.queries.insert(source.clone(), QueryState::default());
+            self.unstarted_queries.push_back(source.clone());
             self.wake_watch_task();
         }
     }
@@ -367,21 +382,21 @@ impl Backends {
             None => HashMap::new(),
         };
         for slot in self.slots_of(service) {
-            let rows = self.rows_for(slot, declared_rows);
-            let Some((backend, rows)) = slot.backend.load_full().zip(rows) else {
+            let address_rows = self.address_rows(slot, declared_rows);
+            let Some((backend, address_rows)) = slot.backend.load_full().zip(address_rows) else {
                 continue;
             };
-            let instances = tagged_by_backend
-                .get(&slot.key)
-                .map_or(&[][..], Vec::as_slice);
-            let tagged = match declared_rows {
-                Some(all_rows) if slot.is_declared() => Some(TaggedInstances {
-                    instances,
-                    among: all_rows,
-                }),
-                _ => None,
-            };
-            let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
+            // A backend that service tags declare gets only the instances with those tags.
+            let tagged =
+                declared_rows
+                    .filter(|_| slot.is_declared())
+                    .map(|among| TaggedInstances {
+                        instances: tagged_by_backend
+                            .get(&slot.key)
+                            .map_or(&[][..], Vec::as_slice),
+                        among,
+                    });
+            let mut selection = address_rows.follow(&backend.selection(), &slot.key, tagged);
             selection.share(
                 shared_targets
                     .entry(sharing_key(slot, &backend))
@@ -416,9 +431,13 @@ impl Backends {
 
     /// Returns the catalog rows with the addresses to which a backend connects: the result of its
     /// own query if it has one, and otherwise `declared_rows`, which were read with the tags.
-    fn rows_for<'a>(&'a self, slot: &Slot, declared_rows: Option<&'a Rows>) -> Option<&'a Rows> {
+    fn address_rows<'a>(
+        &'a self,
+        slot: &Slot,
+        declared_rows: Option<&'a Rows>,
+    ) -> Option<&'a Rows> {
         match self.source_of(slot) {
-            Some(source) => self.followed.get(&source)?.rows.as_ref(),
+            Some(source) => self.queries.get(&source)?.rows.as_ref(),
             None => declared_rows,
         }
     }
@@ -438,8 +457,11 @@ impl Backends {
     }
 }
 
-/// The connection settings and the port of a backend. Backends with equal keys share the state of
-/// each instance, such as its counters and whether it is ejected.
+/// The family (the shared connection settings) and the port of a backend. Backends with equal keys
+/// share the state of each instance, such as its counters and whether it is ejected.
+///
+/// The pointer is compared only within one `fill_service`, while the backends keep their families
+/// alive. `set_config` carries the state over to new families itself.
 type SharingKey = (*const Family, Option<u16>);
 
 fn sharing_key(slot: &Slot, backend: &Backend) -> SharingKey {

@@ -1,9 +1,13 @@
 //! Stores the catalog's latest rows for a service, and selects the rows that each backend gets.
 //!
-//! A *row* is one instance of the service, with its node and its health checks. A *backend* is the
-//! set of instances to which a route sends requests. An instance *declares* a backend by defining
-//! a route to it in its service tags. If the share of healthy instances falls below the service's
-//! *panic threshold*, unhealthy ones get requests too.
+//! A *row* is one instance of the service, with its node and its health checks. A `SharedRow` keeps
+//! one row in memory, and `Rows` is the result of one catalog query. A *backend* is the set of
+//! instances to which a route sends requests. An instance *declares* a backend by defining a route
+//! to it in its service tags. If the share of healthy instances falls below the service's *panic
+//! threshold*, unhealthy ones get requests too.
+//!
+//! `Rows::by_backend` groups the instances by what they declare. `Rows::follow` then builds each
+//! backend's new set of instances.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -29,11 +33,11 @@ pub(crate) struct Rows {
 /// A catalog row of one instance, stripped of the fields that routing does not use. A new output of
 /// a health check therefore does not count as a change. Clones share their memory.
 #[derive(Clone, Debug, PartialEq)]
-pub struct SharedRow(Arc<TaggedRow>);
+pub struct SharedRow(Arc<RowContents>);
 
 /// The contents of a `SharedRow`.
 #[derive(Debug, PartialEq)]
-struct TaggedRow {
+struct RowContents {
     row: CheckServiceNode,
     /// The service tags. They are kept outside `row`, because backends copy `row` but do not need
     /// the tags.
@@ -83,7 +87,7 @@ impl SharedRow {
         for check in checks {
             strip_check(check);
         }
-        SharedRow(Arc::new(TaggedRow { row, tags }))
+        SharedRow(Arc::new(RowContents { row, tags }))
     }
 
     /// Returns the instance's catalog entry. Its `service.tags` is always `None`, because the tags
@@ -122,14 +126,14 @@ impl Rows {
         self.rows.is_empty()
     }
 
-    fn tagged_rows(&self) -> impl Iterator<Item = &TaggedRow> + Clone {
+    fn contents(&self) -> impl Iterator<Item = &RowContents> + Clone {
         self.rows.iter().map(|shared| &*shared.0)
     }
 
     /// Returns what the route table needs to know about each instance.
     pub fn registrations(&self) -> Vec<Registration<'_>> {
-        self.tagged_rows()
-            .map(|TaggedRow { row, tags }| {
+        self.contents()
+            .map(|RowContents { row, tags }| {
                 let is_healthy = row
                     .checks
                     .iter()
@@ -181,24 +185,27 @@ impl Rows {
         table: &Table,
         declarations: &[&'a [BackendKey]],
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
-        let rows = self.tagged_rows().zip(declarations);
+        let rows = self.contents().zip(declarations);
+        // False if only unhealthy instances declare the same routes as these tags do.
+        let has_healthy_declarer = |tags: &[String]| !table.is_down(service, tags);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
-        // Tags are down if no healthy instance has them or equivalent ones.
-        for (tagged, keys) in rows.clone() {
-            if !table.is_down(service, &tagged.tags) {
+        for (contents, keys) in rows.clone() {
+            if has_healthy_declarer(&contents.tags) {
                 healthy_backends.extend(keys.iter());
             }
         }
+
         let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
         // A mesh service may set a panic threshold on its sidecar proxies, which are not in these
         // rows. So assume that every mesh service has one.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
-        for (TaggedRow { row, tags }, keys) in rows {
-            let is_down = table.is_down(service, tags);
+        for (RowContents { row, tags }, keys) in rows {
+            let are_tags_in_effect = has_healthy_declarer(tags);
             for key in keys.iter() {
-                let is_excluded = is_down && may_panic(key) && healthy_backends.contains(key);
-                if !is_excluded {
+                let has_rules_of_others = !are_tags_in_effect && healthy_backends.contains(key);
+                let may_get_unwanted_requests = has_rules_of_others && may_panic(key);
+                if !may_get_unwanted_requests {
                     rows_by_backend.entry(key).or_default().push(row);
                 }
             }
@@ -207,7 +214,8 @@ impl Rows {
     }
 
     /// Returns the new set of instances for the backend `key`, built from these catalog rows and
-    /// from its previous set, `earlier`.
+    /// from its previous set, `earlier`. `self` has the addresses to connect to: the service's
+    /// instances, or their sidecar proxies if the backend is in the mesh.
     ///
     /// For a backend that is defined by route tags, `tagged` lists the instances that carry those
     /// tags. Otherwise it is `None`, and all rows are used, because the catalog query has already
@@ -218,15 +226,14 @@ impl Rows {
         key: &BackendKey,
         tagged: Option<TaggedInstances<'_>>,
     ) -> Selection {
-        // A mesh backend depends on two catalog results. `service_rows` lists the service's
-        // instances, whose tags define the route. `self` lists their sidecar proxies, to which the
-        // requests are sent.
-        let service_rows = tagged.as_ref().map(|tagged| tagged.among);
+        // In the mesh, the tags and the addresses come from two catalog results. A departed node or
+        // a missing permission counts whichever of them reports it.
+        let rows_with_tags = tagged.as_ref().map(|tagged| tagged.among);
         let rows = self.members_of(key, tagged);
         let departed_nodes = self
             .left
             .iter()
-            .chain(service_rows.iter().flat_map(|rows| &rows.left))
+            .chain(rows_with_tags.iter().flat_map(|rows| &rows.left))
             .cloned()
             .collect_set();
         let mut selection = match key.port {
@@ -240,7 +247,7 @@ impl Rows {
             }
             _ => earlier.follow_borrowed(&rows, &departed_nodes, now()),
         };
-        selection.is_hidden = self.is_hidden || service_rows.is_some_and(|rows| rows.is_hidden);
+        selection.is_hidden = self.is_hidden || rows_with_tags.is_some_and(|rows| rows.is_hidden);
         selection
     }
 
@@ -254,9 +261,9 @@ impl Rows {
         key: &BackendKey,
         tagged: Option<TaggedInstances<'a>>,
     ) -> Vec<&'a CheckServiceNode> {
-        let own_rows = self.rows.iter().map(SharedRow::row);
+        let address_rows = self.rows.iter().map(SharedRow::row);
         let Some(TaggedInstances { instances, .. }) = tagged else {
-            return own_rows.collect();
+            return address_rows.collect();
         };
         if !key.is_mesh {
             return instances.to_vec();
@@ -266,7 +273,7 @@ impl Rows {
             .map(|row| (&*row.node.node, &*row.service.id))
             .collect();
         ids.order();
-        own_rows.filter(|row| serves(row, &ids)).collect()
+        address_rows.filter(|row| serves(row, &ids)).collect()
     }
 }
 
