@@ -1,12 +1,13 @@
-//! Forwards the writes and signals of this server's clients while this server is not the leader.
-//! A signal changes data that only the leader holds in memory, such as the renewal of a session.
+//! Forwards the writes and signals of this server's clients while this server is not the leader. A
+//! signal changes data that only the leader holds in memory, such as the renewal of a session.
 //!
-//! Each request is sent to the leader, sent again if no answer arrives, and sent to each new
-//! leader. A write carries its [`Origin`], so that the cluster applies it only once. A client agent
-//! assigns the origin of its writes itself, because it may send them to another server too.
+//! `add` queues a request, and `take_unsent` hands it out for sending. It is sent again if no
+//! response arrives (`tick`), and to each new leader (`set_leader`). A write carries its
+//! [`Origin`], so that the cluster applies it only once.
 //!
-//! The client gets its answer once this server has applied the write. With a full or stalled disk
-//! that may never happen. The server then asks the leader for the outcome, and answers with that.
+//! A write normally ends when this server applies it (`take`). With a full or stalled disk that may
+//! never happen, so the server asks the leader for the outcome (`receive`). It holds that outcome
+//! back until it has applied the write after all (`applied`), or has waited too long (`overdue`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,7 +55,7 @@ pub(crate) struct Forwarding {
     /// The sequence numbers of this server's requests that have no result yet. This includes the
     /// requests that this server executes itself as the leader, because it has to forward them if
     /// it loses leadership.
-    unanswered: BTreeSet<u64>,
+    open_sequences: BTreeSet<u64>,
     /// The requests that wait for the leader's response, whether they have been sent or not.
     waiting: BTreeMap<RequestKey, WaitingRequest>,
     /// The total encoded size of the `waiting` requests.
@@ -67,11 +68,11 @@ pub(crate) struct Forwarding {
     leader_since: Duration,
     /// The leader's outcomes of forwarded writes that this server has not applied yet, by log index
     /// and request.
-    outcomes: BTreeMap<(u64, RequestId), HeldOutcome>,
+    held_outcomes: BTreeMap<(u64, RequestId), HeldOutcome>,
     /// The highest log index of a write that this server has confirmed to a client without having
     /// applied it yet. Reads go to the leader until that index is applied, so that clients see
     /// their own writes.
-    early_answer_index: u64,
+    confirmed_ahead_index: u64,
 }
 
 /// The leader's outcome of a write that this server has forwarded. It is held back briefly, so that
@@ -92,6 +93,8 @@ struct WaitingRequest {
     bytes: usize,
     /// The request fails at this time. Each new leader extends the deadline.
     deadline: Duration,
+    /// When the request was last sent, to any leader. This only times the next resend. A change of
+    /// leader need not reset it, because that marks the request for sending anyway.
     sent_at: Option<Duration>,
     /// How often the request was sent to the current leader.
     attempts: u32,
@@ -132,6 +135,15 @@ impl WaitingRequest {
         } else {
             ClusterError::NoLeader
         }
+    }
+
+    /// True if an error from the current leader can be passed on to the client. A leader that got
+    /// the request twice may have refused one attempt and executed the other.
+    ///
+    /// Attempts with earlier leaders do not matter. If one had been committed, the current leader
+    /// would have responded with its outcome instead of an error.
+    fn is_leader_error_final(&self) -> bool {
+        self.attempts <= 1
     }
 
     /// True if the request was sent, and has waited so long for an answer that it is sent again.
@@ -186,7 +198,7 @@ impl Forwarding {
     /// Returns the highest log index of a write that this server has confirmed to a client before
     /// applying it. Later reads must not use an older state, or a client could miss its own write.
     pub fn answered_at(&self) -> u64 {
-        self.early_answer_index
+        self.confirmed_ahead_index
     }
 
     /// Returns the random id of this server's process, which changes at each start.
@@ -196,23 +208,21 @@ impl Forwarding {
 
     /// Returns a unique id for a new request, by which the cluster recognises retries.
     ///
-    /// The request is recorded as unanswered, which means that this server may still retry it. It
-    /// stays unanswered until it has an outcome or has failed.
+    /// The request stays open, which means that this server may still retry it, until it has an
+    /// outcome or has failed.
     pub fn begin(&mut self) -> Origin {
         self.last_sequence += 1;
-        self.unanswered.insert(self.last_sequence);
+        self.open_sequences.insert(self.last_sequence);
         self.own_origin(self.last_sequence)
     }
 
-    /// Marks the request with the id `origin` as answered. Call this when this server, as the
-    /// leader, has carried out the request itself instead of forwarding it. Later writes then tell
-    /// the cluster that the request will not be retried.
+    /// Closes the request with the id `origin`, which this server has carried out itself as the
+    /// leader. Later writes then tell the cluster that the request will not be retried.
     ///
-    /// A client agent assigns the ids of its own requests and tracks them itself, so this function
-    /// ignores ids that this server did not assign.
+    /// Ignores the ids that a client agent has assigned, because that agent tracks them itself.
     pub fn end(&mut self, origin: Origin) {
         if origin.process == self.process {
-            self.unanswered.remove(&origin.sequence);
+            self.open_sequences.remove(&origin.sequence);
         }
     }
 
@@ -224,11 +234,12 @@ impl Forwarding {
         }
     }
 
-    /// Returns the sequence number up to which all requests have been answered.
+    /// Returns the sequence number up to which all of this server's requests are closed, and so
+    /// will not be retried. This is the value of `Origin::answered`.
     fn answered(&self) -> u64 {
-        self.unanswered
+        self.open_sequences
             .first()
-            .map_or(self.last_sequence, |first| first - 1)
+            .map_or(self.last_sequence, |oldest_open| oldest_open - 1)
     }
 
     /// Queues a client's request, to be forwarded to the leader. `origin` is the unique id by which
@@ -281,13 +292,19 @@ impl Forwarding {
         self.waiting_bytes += waiting.bytes;
         let key = (origin.process, origin.sequence);
         self.unsent.insert(key);
-        let earlier = self.waiting.insert(key, waiting)?;
+        let replaced = self.waiting.insert(key, waiting);
+        replaced.map(|earlier| self.fail_replaced(key, &earlier))
+    }
+
+    /// Returns the error answer for `earlier`, a request that a retry has replaced under `key`. If
+    /// a leader may have applied `earlier`, the same now holds for the retry.
+    fn fail_replaced(&mut self, key: RequestKey, earlier: &WaitingRequest) -> ClientAnswer {
         self.waiting_bytes -= earlier.bytes;
         if let Some(replacement) = self.waiting.get_mut(&key) {
             replacement.may_be_in_log |= earlier.may_be_applied();
         }
         let error = ClusterError::LeadershipLost;
-        Some(ClientAnswer::failed(earlier.request, &earlier.work, error))
+        ClientAnswer::failed(earlier.request, &earlier.work, error)
     }
 
     /// Sets the Raft id and the term of the leader. If they have changed, all waiting requests are
@@ -352,7 +369,9 @@ impl Forwarding {
         requests
     }
 
-    /// Removes and returns all waiting requests. Called when this server has become the leader.
+    /// Removes and returns all waiting requests, for this server to execute now that it has become
+    /// the leader. They have no result yet, so their sequence numbers stay open until `end` is
+    /// called.
     pub fn take_all(&mut self) -> Vec<OwnRequest> {
         self.unsent.clear();
         self.waiting_bytes = 0;
@@ -381,7 +400,10 @@ impl Forwarding {
     }
 
     /// Processes the leader's response to a forwarded request, and returns the answer for the
-    /// client. The answer to a write is held back if this server has not applied that write yet.
+    /// client. `applied` is the last log index that this server has applied.
+    ///
+    /// Returns `None` if the request no longer waits. Also returns `None` if this server has not
+    /// applied the write yet: `applied` or `overdue` then returns the answer later.
     pub fn receive(
         &mut self,
         now: Duration,
@@ -391,32 +413,26 @@ impl Forwarding {
         let waiting = self.remove((response.process, response.number))?;
         let request = waiting.request;
         let unanswered_error = waiting.unanswered_error();
-        Some(match (&waiting.work, response.result) {
-            (LeaderWork::Write(..), Ok(LeaderAnswer::Write { outcome, at })) => {
-                if at > applied {
-                    self.outcomes.insert(
-                        (at, request),
-                        HeldOutcome {
-                            arrived_at: now,
-                            outcome,
-                        },
-                    );
-                    return None;
-                }
-                ClientAnswer::Write(request, Ok(outcome))
+        match (&waiting.work, response.result) {
+            (LeaderWork::Write(..), Ok(LeaderAnswer::Write { outcome, at })) if at > applied => {
+                let held = HeldOutcome {
+                    arrived_at: now,
+                    outcome,
+                };
+                self.held_outcomes.insert((at, request), held);
+                None
+            }
+            (LeaderWork::Write(..), Ok(LeaderAnswer::Write { outcome, .. })) => {
+                Some(ClientAnswer::Write(request, Ok(outcome)))
             }
             (LeaderWork::Signal(_), Ok(LeaderAnswer::Signal(outcome))) => {
-                ClientAnswer::Signal(request, Ok(outcome))
+                Some(ClientAnswer::Signal(request, Ok(outcome)))
             }
-            // Pass the leader's error on only if the request was sent to that leader just once.
-            // Otherwise it may have refused one attempt and executed another. Attempts with earlier
-            // leaders do not matter: if one had been committed, this leader would have replied with
-            // its outcome.
-            (work, Err(error)) if waiting.attempts <= 1 => {
-                ClientAnswer::failed(request, work, error)
+            (work, Err(error)) if waiting.is_leader_error_final() => {
+                Some(ClientAnswer::failed(request, work, error))
             }
-            (work, _) => ClientAnswer::failed(request, work, unanswered_error),
-        })
+            (work, _) => Some(ClientAnswer::failed(request, work, unanswered_error)),
+        }
     }
 
     /// Removes a request from the queue of forwarded requests, because it has finished or failed.
@@ -427,15 +443,16 @@ impl Forwarding {
         self.unsent.remove(&key);
         let (process, sequence) = key;
         if process == self.process {
-            self.unanswered.remove(&sequence);
+            self.open_sequences.remove(&sequence);
         }
         Some(waiting)
     }
 
-    /// Removes and returns the answers to the writes up to the log index `applied`.
+    /// Removes and returns the held answers to the writes that this server has now applied, which
+    /// are those up to the log index `applied`.
     pub fn applied(&mut self, applied: u64) -> Vec<ClientAnswer> {
         let mut answers = Vec::new();
-        while let Some(oldest) = self.outcomes.first_entry() {
+        while let Some(oldest) = self.held_outcomes.first_entry() {
             let (log_index, request) = *oldest.key();
             if log_index > applied {
                 break;
@@ -452,15 +469,15 @@ impl Forwarding {
     /// The caller must tell readers the index [`Forwarding::answered_at`] before it sends the
     /// answers, or a client's next read could miss its own write.
     pub fn overdue(&mut self, now: Duration, is_stuck: bool) -> Vec<ClientAnswer> {
-        if self.outcomes.is_empty() {
+        if self.held_outcomes.is_empty() {
             return Vec::new();
         }
-        let due = self.outcomes.extract_if(.., |_, held| {
+        let due = self.held_outcomes.extract_if(.., |_, held| {
             is_stuck || held.arrived_at + OUTCOME_WAIT <= now
         });
         let mut answers = Vec::new();
         for ((log_index, request), held) in due {
-            self.early_answer_index = self.early_answer_index.max(log_index);
+            self.confirmed_ahead_index = self.confirmed_ahead_index.max(log_index);
             answers.push(ClientAnswer::Write(request, Ok(held.outcome)));
         }
         answers

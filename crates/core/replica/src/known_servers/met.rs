@@ -1,6 +1,10 @@
-//! Remembers the last `Hello`, the message in which a server describes itself, of every server
-//! that this one has met, including those of other clusters. A `Hello` may be out of date: a member
-//! that has a leader does not repeat it.
+//! Remembers the last `Hello`, the message in which a server describes itself, of every server that
+//! this one has met, including those of other clusters.
+//!
+//! This server drops the messages of a server whose last `Hello` placed it in another cluster. But
+//! that `Hello` may be out of date, because a member that has a leader does not repeat it. So while
+//! it drops messages, this server regularly *asks* the sender for a fresh `Hello`. It asks by
+//! sending the stored one back, to which a server replies with its current one.
 
 use std::time::Duration;
 
@@ -16,10 +20,9 @@ use crate::message::Hello;
 /// message is the oldest is forgotten.
 const MET_MAX: usize = 256;
 
-/// This server drops the messages of any server that seems to belong to another cluster. That
-/// impression may be outdated, so while it drops them, it asks the sender for its current cluster
-/// id at this interval. The first question waits this long too, which gives a newly formed cluster
-/// time to spread its id.
+/// How long this server drops another server's messages before it asks that server for a fresh
+/// `Hello`. The first request waits this long too, which gives a newly formed cluster time to
+/// spread its id.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 
 /// The servers from which this one has received a `Hello` message, including servers of other
@@ -37,29 +40,24 @@ struct MetServer {
     /// date.
     hello: Hello,
     received_at: Duration,
-    /// When this server began to drop the remote server's messages, because the remote server's
-    /// last `Hello` showed that it is not in this cluster.
-    ///
-    /// That `Hello` may be outdated, so after `ASK_AFTER` this server asks for a new one. It then
-    /// resets this field to `None`, and the next dropped message starts the timer again.
-    ignored_since: Option<Duration>,
+    /// When this server will next ask the other server for a fresh `Hello`. It is `None` until one
+    /// of that server's messages is dropped, and again after each request.
+    ask_at: Option<Duration>,
 }
 
 impl MetServers {
     /// Stores the `Hello` message in which another server describes itself.
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
         let id = hello.server.raft_id;
-        // If this server is dropping the sender's messages, `ignored_since` records since when.
-        // Keep that time, because it decides when the two servers next exchange their cluster ids.
-        // If each incoming `Hello` reset it, frequent `Hello` messages could put off that exchange
-        // for ever.
-        let ignored_since = self.by_id.get(&id).and_then(|met| met.ignored_since);
+        // Keep the time at which the sender is asked for a fresh `Hello`. If each incoming `Hello`
+        // reset it, frequent ones could put off that request for ever.
+        let ask_at = self.by_id.get(&id).and_then(|met| met.ask_at);
         self.by_id.insert(
             id,
             MetServer {
                 hello: hello.clone(),
                 received_at: now,
-                ignored_since,
+                ask_at,
             },
         );
         if self.by_id.len() > MET_MAX {
@@ -104,18 +102,18 @@ impl MetServers {
         Some(best.hello.cluster_id)
     }
 
-    /// Records that a message from the server `id` was dropped, because that server's last `Hello`
-    /// (its self-description) placed it in another cluster.
+    /// Records that a message from the server `id` was dropped, because that server seems to belong
+    /// to another cluster.
     ///
-    /// That `Hello` may be outdated. So after `ASK_AFTER`, this returns it for the caller to send
-    /// back. A server that receives its own `Hello` replies with a fresh one.
+    /// If it is time to ask that server for a fresh `Hello`, returns the stored one. The caller
+    /// asks by sending it back to that server.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<&Hello> {
         let met = self.by_id.get_mut(&id)?;
-        let ignored_since = *met.ignored_since.get_or_insert(now);
-        if now < ignored_since + ASK_AFTER {
+        let ask_at = *met.ask_at.get_or_insert(now + ASK_AFTER);
+        if now < ask_at {
             return None;
         }
-        met.ignored_since = None;
+        met.ask_at = None;
         Some(&met.hello)
     }
 }

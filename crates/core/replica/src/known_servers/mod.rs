@@ -1,9 +1,11 @@
 //! The servers that this one knows: members of its cluster, and others that want to join.
 //!
-//! A server *introduces* itself with a `Hello` message, which has its address and its cluster id.
-//! A server without a cluster introduces itself until a leader adds it. Of several without a
-//! cluster, the one with the smallest Raft id starts the cluster alone, once all of them know the
-//! same servers, and [`crate::bootstrap`] has no objection. Then it adds the others.
+//! A server *introduces* itself with a `Hello` message, which has its address and its cluster id
+//! (the nil UUID if it has none). A server without a cluster introduces itself until a leader adds
+//! it. Of several without a cluster, the one with the smallest Raft id starts the cluster alone,
+//! once all of them know the same servers, and [`crate::bootstrap`] has no objection. Then it adds
+//! the others.
+//!
 //! Invariant: no server stays ignored because of an introduction that is out of date.
 
 mod met;
@@ -39,7 +41,14 @@ const OTHERS_MAX: usize = 64;
 const BOTH_RUN_AFTER: Duration = Duration::from_secs(1);
 
 /// What this server knows about other servers: the members of its cluster, and those that want to
-/// join.
+/// join. The module `replica::autopilot::members` updates the public fields.
+///
+/// Each record of other servers answers one question:
+///
+/// - `met`: which cluster does the server say that it belongs to?
+/// - `processes`: which process may use the server's Raft id, and when was it last heard?
+/// - `introductions`: where can an accepted server be reached, and does it want to join?
+/// - `refused`: which servers must be told that they may not join?
 #[derive(Debug, Default)]
 pub(crate) struct Membership {
     /// The message in which this server describes itself to other servers. `None` in tests whose
@@ -47,12 +56,12 @@ pub(crate) struct Membership {
     own_hello: Option<Hello>,
     /// The recent `Hello` messages of servers that may take part in this cluster, by Raft id. They
     /// show the addresses of those servers, and which of them want to be added.
-    others: SortedMap<u64, Introduction>,
+    introductions: SortedMap<u64, Introduction>,
     /// The servers that were recently not allowed to join the cluster.
     pub refused: RefusedServers,
     /// The last `Hello` message that each server has sent directly, used to recognize servers of
-    /// other clusters and ignore their Raft messages. Unlike `others`, this never expires, and
-    /// includes servers that were not allowed to join.
+    /// other clusters and ignore their Raft messages. Unlike `introductions`, this never expires,
+    /// and includes servers that were not allowed to join.
     pub met: MetServers,
     /// Tracks which process may send messages under each Raft id. Two processes use the same id if
     /// a data directory was copied.
@@ -107,46 +116,43 @@ impl Membership {
     /// True if the last `Hello` message of the server `id` shows that it does not belong to this
     /// cluster.
     pub fn is_foreign(&self, id: u64, view: &View, members: &Members) -> bool {
-        // Compare the cluster ids even if the server is a Raft member. A leader may have added it
-        // before learning that it belongs to another cluster.
-        if let Some(own_cluster) = self.own_cluster()
-            && let Some(their_cluster) = self.announced_cluster(id)
-            && own_cluster != their_cluster
-        {
-            return true;
+        self.announces_other_cluster(id) || self.is_from_unformed_cluster(id, view, members)
+    }
+
+    /// True if this server and the server `id` both announce a cluster id, and the two differ. This
+    /// applies even to a Raft member, which a leader may have added before learning its cluster.
+    fn announces_other_cluster(&self, id: u64) -> bool {
+        match (self.own_announced_cluster(), self.announced_cluster(id)) {
+            (Some(ours), Some(theirs)) => ours != theirs,
+            _ => false,
         }
-        self.is_outsider(id, view, members)
     }
 
-    /// Records that a message from the server `id` was dropped, because the sender seems to belong
-    /// to another cluster.
-    ///
-    /// Servers learn each other's cluster ids from `Hello` messages, and either side may hold an
-    /// outdated one. So from time to time, this function returns two messages for the caller to
-    /// send to the server `id`:
-    ///
-    /// - Our current `Hello`, which updates what the server `id` knows about us.
-    /// - The last `Hello` that we received from the server `id`. By convention, a server that gets
-    ///   its own `Hello` back replies with a fresh one.
-    pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
-        let own_hello = self.own_hello.as_ref()?;
-        let their_hello = self.met.ignore(id, now)?;
-        Some([own_hello.clone(), their_hello.clone()])
-    }
-
-    /// True if this server's cluster has an id, while the server `id` is not a member and has
-    /// announced that it has no cluster id.
+    /// True if the replicated state has a cluster id, while the server `id` is not a
+    /// member and has announced that it has no cluster id.
     ///
     /// The Raft messages of that server must be ignored. A cluster gets its id as soon as it has
     /// formed, so a server that has a log but no id was part of a failed attempt to form one. Raft
     /// could mistake that log for this cluster's, because both start in the first term.
-    fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
+    fn is_from_unformed_cluster(&self, id: u64, view: &View, members: &Members) -> bool {
         !members.contains(id)
             && !view.system().cluster_id.is_nil()
             && self
                 .met
                 .named_cluster(id)
                 .is_some_and(|cluster| cluster.is_nil())
+    }
+
+    /// Records that a message from the server `id` was dropped, because the sender seems to belong
+    /// to another cluster.
+    ///
+    /// Either server may hold an outdated `Hello` of the other. So from time to time, this returns
+    /// two messages to send to the server `id`: our current `Hello`, and its own last one, which
+    /// asks it for a fresh one.
+    pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
+        let own_hello = self.own_hello.as_ref()?;
+        let their_hello = self.met.ignore(id, now)?;
+        Some([own_hello.clone(), their_hello.clone()])
     }
 
     /// Looks for a working cluster that has formed without this server, so that this server can
@@ -164,7 +170,8 @@ impl Membership {
     }
 
     /// Returns the cluster id that this server announces to other servers, if it announces one.
-    fn own_cluster(&self) -> Option<Uuid> {
+    /// Until the replicated state has a cluster id, this is only the cluster that it wants to join.
+    fn own_announced_cluster(&self) -> Option<Uuid> {
         self.own_hello
             .as_ref()
             .map(|hello| hello.cluster_id)
@@ -179,23 +186,21 @@ impl Membership {
             .filter(|cluster| !cluster.is_nil())
     }
 
-    /// Returns the cluster id that this server should announce while it is joining a cluster, and
-    /// has not received the id through Raft yet. Until then, it can only guess the id from what
-    /// other servers announce. The guess matters, because servers that announce different ids
-    /// ignore each other.
+    /// Guesses the cluster id that this server should announce while it is joining a cluster, and
+    /// has not received the id through Raft yet. The guess matters, because servers that announce
+    /// different ids ignore each other.
     ///
-    /// While the leader is alive, this server uses the leader's id, or its own previous guess if
-    /// the leader has announced none.
-    ///
-    /// If the leader has gone silent, this server guesses anew from the announcements of the leader
-    /// and the voters. A wrong guess would otherwise make it ignore the next leader, and so would
-    /// never be corrected. Learners are not consulted, because they may have joined another
-    /// cluster.
+    /// Returns `None` if the leader has announced no id, and there is no previous guess either.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        let presumed_cluster = self.announced_cluster(leader).or(self.own_cluster())?;
+        let current_guess = self
+            .announced_cluster(leader)
+            .or(self.own_announced_cluster())?;
         if self.is_alive(leader, now) {
-            return Some(presumed_cluster);
+            return Some(current_guess);
         }
+        // The leader has gone silent, so guess anew. A wrong guess would otherwise make this server
+        // ignore the next leader, and so would never be corrected. Learners are not consulted,
+        // because they may have joined another cluster.
         let voters_and_leader = members.voters.iter().copied().chain([leader]);
         self.met.cluster_named_by(voters_and_leader, now)
     }
@@ -205,7 +210,7 @@ impl Membership {
     /// may simply be `member`, restarted without its data.
     pub fn runs_beside(&self, member: u64, new: u64) -> bool {
         let new_appeared_at = self
-            .others
+            .introductions
             .get(&new)
             .map_or(Duration::ZERO, |other| other.first_received_at);
         // If no message from `member` was ever received, assume that it is running. It may be this
@@ -233,11 +238,12 @@ impl Membership {
             .own_hello
             .as_ref()
             .is_some_and(|own_hello| own_hello.server.raft_id != id);
-        let has_room = self.others.len() < OTHERS_MAX || self.others.contains_key(&id);
+        let has_room =
+            self.introductions.len() < OTHERS_MAX || self.introductions.contains_key(&id);
         if !is_other_server || !has_room {
             return;
         }
-        let first_received_at = match self.others.get(&id) {
+        let first_received_at = match self.introductions.get(&id) {
             Some(earlier) if earlier.hello.process == hello.process => earlier.first_received_at,
             _ => now,
         };
@@ -246,12 +252,15 @@ impl Membership {
             received_at: now,
             first_received_at,
         };
-        self.others.insert(id, introduction);
+        self.introductions.insert(id, introduction);
     }
 
     /// Forgets servers that have gone silent, and updates the `Hello` message in which this server
-    /// describes itself. Returns that message if it has changed. `wanted` is the cluster that this
-    /// server wants to join while it has no data.
+    /// describes itself. `wanted` is the cluster that this server wants to join while it has no
+    /// data.
+    ///
+    /// Returns that `Hello` if it must be passed to the network layer, because it has changed or
+    /// has not been passed on yet.
     pub fn tick(
         &mut self,
         now: Duration,
@@ -263,7 +272,7 @@ impl Membership {
         self.expire(now, view, members);
 
         let own_hello = self.own_hello.as_mut()?;
-        let candidates = bootstrap_candidates(own_hello, &self.others);
+        let candidates = bootstrap_candidates(own_hello, &self.introductions);
         let system = view.system();
         let cluster_id = if system.cluster_id.is_nil() {
             wanted.id.unwrap_or_default()
@@ -286,23 +295,23 @@ impl Membership {
             && own_hello.has_leader == has_leader
             && own_hello.is_member == is_member
             && has_same_candidates;
-        // An unchanged `Hello` must still be returned if it has not been passed to the network
-        // layer yet.
         if is_unchanged && self.published.is_introduced {
             return None;
         }
 
-        // Send no `Hello` while this server is still joining the gossip pool. It does not know yet
-        // which clusters exist, so the wrong cluster could add it as a member.
-        self.published.is_introduced = !wanted.is_joining;
         own_hello.cluster_id = cluster_id;
         own_hello.recoveries = system.recoveries.clone();
         own_hello.has_leader = has_leader;
         own_hello.is_member = is_member;
         own_hello.candidates = candidates.into_iter().collect_set();
+
+        // Send no `Hello` while this server is still joining the gossip pool. It does not know yet
+        // which clusters exist, so the wrong cluster could add it as a member.
         if wanted.is_joining {
+            self.published.is_introduced = false;
             return None;
         }
+        self.published.is_introduced = true;
         Some(own_hello)
     }
 
@@ -311,7 +320,7 @@ impl Membership {
     fn expire(&mut self, now: Duration, view: &View, members: &Members) {
         // Keep the `Hello` message of a member whose address has changed. It is the only source of
         // the new address until that address is written to the replicated state.
-        self.others.retain(|id, other| {
+        self.introductions.retain(|id, other| {
             now < other.received_at + GONE_AFTER
                 || is_newer_than_state(*id, &other.hello, view, members)
         });
@@ -342,7 +351,7 @@ impl Membership {
         let knows_same_servers = |id: &u64| {
             *id == own_hello.server.raft_id
                 || self
-                    .others
+                    .introductions
                     .get(id)
                     .is_some_and(|other| other.hello.candidates == own_hello.candidates)
         };
@@ -363,14 +372,15 @@ impl Membership {
         !view.system().cluster_id.is_nil() || members.voters.len() >= expected as usize
     }
 
-    /// Returns the Raft ids of the servers from which a `Hello` message has arrived recently.
+    /// Returns the Raft ids of the accepted servers that have recently sent a `Hello` message.
+    /// `introduced` returns the messages of the same servers.
     pub fn known(&self) -> impl Iterator<Item = u64> {
-        self.others.keys().copied()
+        self.introductions.keys().copied()
     }
 
     /// Returns the `Hello` messages in which other servers have recently described themselves.
     pub fn introduced(&self) -> impl Iterator<Item = &Hello> + Clone {
-        self.others.values().map(|other| &other.hello)
+        self.introductions.values().map(|other| &other.hello)
     }
 
     /// Returns the recent `Hello` messages of the servers that are not members of the cluster yet.
@@ -460,9 +470,12 @@ impl Membership {
 
 /// Returns the Raft ids of the servers that could start a cluster together: this one, and the
 /// others that have no cluster and expect the same number of servers.
-fn bootstrap_candidates(own_hello: &Hello, others: &SortedMap<u64, Introduction>) -> Vec<u64> {
+fn bootstrap_candidates(
+    own_hello: &Hello,
+    introductions: &SortedMap<u64, Introduction>,
+) -> Vec<u64> {
     let mut candidates = vec![own_hello.server.raft_id];
-    for (id, Introduction { hello, .. }) in others {
+    for (id, Introduction { hello, .. }) in introductions {
         if !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect {
             candidates.push(*id);
         }

@@ -1,13 +1,13 @@
 //! Decides which cluster this server announces, and whether it starts, joins or leaves a cluster.
-//! The `bootstrap` module has the rules; this module finds the facts for them in the state and in
-//! the gossip pool.
+//! The `bootstrap` module has the rules; this module finds the facts for them.
 //!
 //! A server that starts without data can create a new cluster next to an existing one, which holds
 //! the real data. There are two remedies:
 //!
 //! - The new cluster goes into standby, in which it refuses ordinary writes (`stand_by_if_new`).
+//!   This can be undone, so it may be enough that the cluster is young, or that it is unused.
 //! - Its server "gives way": it stops, drops its data and joins the existing cluster. `give_way`
-//!   does this for a young cluster without user data, and `give_up_forming` for an unformed one.
+//!   does this if the cluster is both young and unused, and `give_up_forming` if it never formed.
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::cluster_settings::{GateSource, Mode, SystemCommand};
@@ -61,20 +61,18 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
     if let Some(discovery) = cluster_discovery(replica, members) {
         return discovery.wanted_cluster();
     }
-    let own_cluster = replica.log.view().system().cluster_id;
-    // A server with data stays in the cluster whose id is in its state.
-    if !own_cluster.is_nil() {
-        return WantedCluster {
-            id: Some(own_cluster),
-            is_joining: false,
-        };
-    }
-    // This server has begun to join or form a cluster, but the cluster's id has not reached its
-    // state through Raft yet. Use the id that the leader or the voters announce, so that this
-    // server can already tell others which cluster it belongs to.
-    let leader = replica.log.consensus.leader();
-    let now = replica.clock.now();
-    let id = replica.membership.cluster_to_name(leader, members, now);
+    let stored_id = replica.log.view().system().cluster_id;
+    let id = if stored_id.is_nil() {
+        // This server has begun to join or form a cluster, but the cluster's id has not reached its
+        // state through Raft yet. Use the id that the leader or the voters announce, so that this
+        // server can already tell others which cluster it belongs to.
+        let leader = replica.log.consensus.leader();
+        let now = replica.clock.now();
+        replica.membership.cluster_to_name(leader, members, now)
+    } else {
+        Some(stored_id)
+    };
+    // `is_joining` is about the gossip pool, in which a server without a cluster looks for one.
     WantedCluster {
         id,
         is_joining: false,
@@ -100,7 +98,9 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
             recoveries,
             is_temporary: replica.config.is_temporary,
         };
-        return if recoveries == 0 && is_disposable(replica) {
+        // A cluster that an operator has rebuilt from a server's data is not announced as new.
+        let was_recovered = recoveries > 0;
+        return if !was_recovered && is_disposable(replica) {
             ClusterTag::New(cluster)
         } else {
             ClusterTag::Of(cluster)
@@ -121,11 +121,13 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
 /// server of such a cluster finds an existing cluster, it may delete its own state and join that
 /// one.
 ///
-/// A configuration entry counts as stored by a user, unless the cluster created it automatically.
+/// Deleting data cannot be undone, so unlike `is_unused`, this checks each configuration entry: it
+/// counts as stored by a user, unless the cluster created it automatically.
 fn is_disposable(replica: &ReplicaState) -> bool {
     if !is_young(replica) {
         return false;
     }
+    // A lone server that moves to a larger cluster registers its services there, so none is lost.
     let moving_server = knows_larger_cluster(replica).then_some(replica.config.id);
     let view = replica.log.view();
     if has_user_data(view, moving_server) {
@@ -153,11 +155,14 @@ fn is_young(replica: &ReplicaState) -> bool {
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     let tasks = &replica.leadership.tasks;
     let view = replica.log.view();
-    if !replica.leads() || tasks.state.mode.is_some() {
+    // Do not override a mode, such as serving or standby, that the cluster has been given before.
+    let has_mode = tasks.state.mode.is_some();
+    if !replica.leads() || has_mode {
         return;
     }
     let cluster = view.system().cluster_id;
-    let needs_standby = if tasks.pool.has_met_servers(cluster) {
+    let has_met_other_cluster = tasks.pool.has_met_servers(cluster);
+    let needs_standby = if has_met_other_cluster {
         // The gossip pool has had servers of another cluster. Even if they are down, they may hold
         // the datacenter's real data, which writes to this cluster would split in two.
         is_young(replica) || is_unused(replica)
@@ -174,7 +179,8 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     }
 }
 
-/// True if no user seems to have stored anything in the cluster.
+/// True if no user seems to have stored anything in the cluster, whatever its age. This decides
+/// only about standby, in which no server moves to another cluster.
 fn is_unused(replica: &ReplicaState) -> bool {
     let view = replica.log.view();
     let moving_server = None;
@@ -275,7 +281,7 @@ fn has_prepared_queries(view: &View) -> bool {
 ///
 /// This can happen if this server is configured to bootstrap a cluster, and has lost its disk.
 /// After the restart it knows no other servers, so it may start a second, empty cluster beside the
-/// one that it belonged to.
+/// one that it belonged to. A temporary cluster, which keeps everything in memory, is left alone.
 ///
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
@@ -284,9 +290,10 @@ pub(super) fn give_way(
     members: &Members,
     tag: ClusterTag,
 ) -> Result<(), Fatal> {
-    // Wait until the whole gossip pool is known. It may contain several established clusters, and
-    // the one with the most agents must be chosen.
+    // This server decides only once it knows the whole gossip pool. The pool may contain several
+    // established clusters, and the one with the most agents must be chosen.
     let decides = may_discard_log(replica, members) && replica.leadership.tasks.pool.is_complete;
+    // The tag is `New` only for a cluster that `is_disposable`.
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
@@ -351,12 +358,14 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
 /// has then accepted no writes, and no other server relies on its log.
 fn is_forming_alone(replica: &ReplicaState, members: &Members) -> bool {
     let log = &replica.log;
+    // A cluster is formed once it has `bootstrap_expect` voters, even before it has got its id.
+    let is_formed = replica.membership.is_formed(log.view(), members);
     // The list of voters is certain only on a leader that has applied an entry of its own term.
     // Otherwise the log might hold an unapplied entry that adds another voter.
-    !replica.membership.is_formed(log.view(), members)
+    let are_voters_certain = || log.consensus.is_elected() && log.applied_own_term();
+    !is_formed
         && members.voters == [replica.config.id]
-        && log.consensus.is_elected()
-        && log.applied_own_term()
+        && are_voters_certain()
         && !has_learner_with_entries(replica, members)
 }
 

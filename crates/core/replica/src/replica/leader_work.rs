@@ -1,11 +1,13 @@
 //! Handles the requests that only the leader can carry out: writes, and signals, which read or
-//! change data in the leader's memory. They come from this server's clients and from other servers.
+//! change data in the leader's memory. A server that does not lead queues its clients' requests
+//! (`request`), and sends them once it knows a leader (`forward`). The leader carries out its own
+//! clients' requests (`carry_out`) and forwarded ones (`serve`).
 //!
-//! A server that does not lead queues its clients' requests in `requests.forwarding` (`request`),
-//! and sends them once it knows a leader (`forward`). The leader carries them out (`serve`). A
-//! request's `Origin` is a unique id, which lets it be repeated after a change of leader without
-//! being applied twice. A `Level` is a version of the data format, and limits what a server can
-//! decode.
+//! A request's `Origin` is a unique id, which lets it be repeated after a change of leader without
+//! being applied twice. The leader opens one for its own client with `forwarding.begin`. It later
+//! either closes it with `end`, or queues the request for the next leader with `take_back`.
+//!
+//! A `Level` is a version of the data format, and limits what a server can decode.
 
 use std::time::Duration;
 
@@ -23,6 +25,14 @@ use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
 
+/// What became of a signal that this server has carried out.
+enum SignalProgress {
+    Finished(Result<SignalOutcome, ClusterError>),
+    /// The signal has started a transfer of leadership. It must be sent again to the next leader,
+    /// which reports the outcome.
+    TransferBegun,
+}
+
 /// Starts a request that only the leader can carry out. If another server leads, the request is
 /// forwarded to it.
 ///
@@ -31,7 +41,7 @@ use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOu
 /// Otherwise `origin` is `None`, and this server assigns an id if one is needed.
 pub(super) fn request(
     replica: &mut ReplicaState,
-    request: RequestId,
+    request_id: RequestId,
     work: LeaderWork,
     origin: Option<Origin>,
     effects: &mut Vec<Effect>,
@@ -45,14 +55,14 @@ pub(super) fn request(
             None if replica.log.consensus.has_peers() => Some(replica.requests.forwarding.begin()),
             origin => origin,
         };
-        carry_out(replica, request, work, origin, effects);
+        carry_out(replica, request_id, work, origin, effects);
         return;
     }
     let deadline = replica.clock.now() + replica.config.leader_wait;
     if let Some(answer) = replica
         .requests
         .forwarding
-        .add(request, work, origin, deadline)
+        .add(request_id, work, origin, deadline)
     {
         effects.push(client_effect(answer));
     }
@@ -71,7 +81,7 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let leader = replica.log.consensus.leader();
     let leader_level = leader_level(replica);
     for mut message in replica.requests.forwarding.take_unsent(now) {
-        if let Some(result) = refuse_unsupported(replica, leader_level, &message.work) {
+        if let Some(result) = response_if_unsupported(replica, leader_level, &message.work) {
             let response = LeaderResponse {
                 process: message.process,
                 number: message.number,
@@ -107,9 +117,12 @@ pub(super) fn leader_level(replica: &ReplicaState) -> Level {
     level_in_state.max(level_in_hello.unwrap_or_default())
 }
 
-/// Returns a refusal on the leader's behalf if the leader's version cannot decode the request, and
+/// Returns a response on the leader's behalf if the leader's version cannot decode the request, and
 /// so could not even refuse it. Returns `None` if the request can be sent.
-fn refuse_unsupported(
+///
+/// As in a real response, a refused write is `Ok` with `Outcome::Refused`, and an unknown signal is
+/// an error.
+fn response_if_unsupported(
     replica: &ReplicaState,
     leader_level: Level,
     work: &LeaderWork,
@@ -137,13 +150,10 @@ fn refuse_unsupported(
 }
 
 /// Carries out a request from one of this server's own clients while this server is the leader.
-///
-/// `origin` is the unique id by which the cluster recognises a retry of the request. A request with
-/// such an id must later be passed to one of two functions: `forwarding.end` once it is answered,
-/// or `forwarding.take_back` if it has to be sent to the next leader instead.
+/// `origin` is the unique id by which the cluster recognises a retry of the request.
 pub(super) fn carry_out(
     replica: &mut ReplicaState,
-    request: RequestId,
+    request_id: RequestId,
     work: LeaderWork,
     origin: Option<Origin>,
     effects: &mut Vec<Effect>,
@@ -151,7 +161,7 @@ pub(super) fn carry_out(
     match work {
         LeaderWork::Write(command, options) => {
             let pending = PendingWrite {
-                requester: Some(Requester::Client(request)),
+                requester: Some(Requester::Client(request_id)),
                 command,
                 options,
                 origin,
@@ -159,7 +169,9 @@ pub(super) fn carry_out(
             };
             start_write(replica, pending);
         }
-        LeaderWork::Signal(signal) => answer_own_signal(replica, request, signal, origin, effects),
+        LeaderWork::Signal(signal) => {
+            answer_own_signal(replica, request_id, signal, origin, effects);
+        }
     }
 }
 
@@ -167,27 +179,32 @@ pub(super) fn carry_out(
 /// a transfer of leadership is kept for the next leader instead, if it has an `origin`.
 fn answer_own_signal(
     replica: &mut ReplicaState,
-    request: RequestId,
+    request_id: RequestId,
     signal: Signal,
     origin: Option<Origin>,
     effects: &mut Vec<Effect>,
 ) {
-    let outcome = carry_out_signal(replica, &signal);
-    if let Some(origin) = origin {
-        let has_begun_transfer = outcome.is_none();
-        if has_begun_transfer {
+    let result = match (carry_out_signal(replica, &signal), origin) {
+        (SignalProgress::Finished(result), _) => result,
+        (SignalProgress::TransferBegun, Some(origin)) => {
             let deadline = replica.clock.now() + transfer::time_max(replica);
             let work = LeaderWork::Signal(signal);
             let forwarding = &mut replica.requests.forwarding;
-            if let Some(answer) = forwarding.take_back(origin, request, work, deadline) {
+            if let Some(answer) = forwarding.take_back(origin, request_id, work, deadline) {
                 effects.push(client_effect(answer));
             }
             return;
         }
+        // Without a unique id, the signal cannot be queued for the next leader.
+        (SignalProgress::TransferBegun, None) => Err(ClusterError::LeadershipLost),
+    };
+    if let Some(origin) = origin {
         replica.requests.forwarding.end(origin);
     }
-    let result = outcome.unwrap_or(Err(ClusterError::LeadershipLost));
-    effects.push(Effect::Signalled { request, result });
+    effects.push(Effect::Signalled {
+        request: request_id,
+        result,
+    });
 }
 
 /// Carries out a request that another server has forwarded for one of its clients.
@@ -240,7 +257,7 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
         LeaderWork::Signal(signal) => {
             // A signal that has started a transfer of leadership gets no response. The forwarding
             // server repeats it to the next leader, which reports the outcome.
-            if let Some(outcome) = carry_out_signal(replica, &signal) {
+            if let SignalProgress::Finished(outcome) = carry_out_signal(replica, &signal) {
                 let response = LeaderResponse {
                     process,
                     number,
@@ -274,16 +291,12 @@ fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
         .send(to, MessageBody::Response(Box::new(response)));
 }
 
-/// Carries out a request that the leader handles in memory, without a log entry.
-///
-/// Returns `None` if the request has started a transfer of leadership. The request must then be
-/// sent again to the next leader, which reports the outcome.
-fn carry_out_signal(
-    replica: &mut ReplicaState,
-    signal: &Signal,
-) -> Option<Result<SignalOutcome, ClusterError>> {
-    if autopilot::level(replica) < signal.level() {
-        return Some(Err(ClusterError::UnknownRequest));
+/// Carries out a signal, which the leader handles in memory, without a log entry.
+fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgress {
+    // The data format that the cluster has enabled, including an upgrade that is not applied yet.
+    let cluster_level = autopilot::level(replica);
+    if cluster_level < signal.level() {
+        return SignalProgress::Finished(Err(ClusterError::UnknownRequest));
     }
     let policy = replica.leadership.tasks.serving_policy();
     let state = &mut replica.leadership.tasks.state;
@@ -292,14 +305,17 @@ fn carry_out_signal(
         wall_ms: replica.clock.wall_ms,
     };
     let outcome = match signal {
-        Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
+        Signal::TransferLeadership { term, to } => match transfer::request(replica, *term, *to) {
+            Some(outcome) => outcome,
+            None => return SignalProgress::TransferBegun,
+        },
         // Before a migration from Consul, or after a rollback to it, clients may be using Consul's
         // servers instead of this cluster. Consul may then grant a lock that a session of this
         // cluster also holds. Refuse to renew sessions, so that no two clients believe that they
         // hold the same lock. The error is `NoLeader` because servers of all versions can decode
         // it.
         Signal::SessionRenew(_) if policy.is_superseded() => {
-            return Some(Err(ClusterError::NoLeader));
+            return SignalProgress::Finished(Err(ClusterError::NoLeader));
         }
         Signal::SessionRenew(id) => {
             state.renew_session(replica.clock.now(), replica.log.view(), *id)
@@ -317,15 +333,14 @@ fn carry_out_signal(
         // An agent that syncs KV keys to local files reports how up to date they are.
         // `Signal::Reports` and `Signal::Failures` read the stored reports.
         Signal::Report(report) => {
-            let is_settled = state
-                .pushes
-                .keep(replica.clock.now(), replica.log.view(), report);
-            if is_settled {
-                SignalOutcome::Done
-            } else {
+            let now = replica.clock.now();
+            let needs_another_report = !state.pushes.keep(now, replica.log.view(), report);
+            if needs_another_report {
                 // Agents read `NotFound` as a request to report again soon, and not as an error.
                 // One cause is that `report` could not be stored.
                 SignalOutcome::NotFound
+            } else {
+                SignalOutcome::Done
             }
         }
         Signal::Reports { prefix, after } => {
@@ -370,7 +385,7 @@ fn carry_out_signal(
         }
         Signal::Members { .. } => SignalOutcome::Members(members::status(replica)),
     };
-    Some(Ok(outcome))
+    SignalProgress::Finished(Ok(outcome))
 }
 
 fn start_write(replica: &mut ReplicaState, write: PendingWrite) {
@@ -388,6 +403,7 @@ pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect
         } = answer;
         match (requester, origin) {
             (Requester::Client(request), origin) => {
+                // `end` ignores an origin that a client agent has assigned.
                 if let Some(origin) = origin {
                     replica.requests.forwarding.end(origin);
                 }
@@ -402,6 +418,7 @@ pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect
                 };
                 respond(replica, to, response);
             }
+            // This does not occur, because `serve` gives each forwarded write an origin.
             (Requester::Server(_), None) => {}
         }
     }

@@ -62,6 +62,9 @@ use crate::request_types::LeaderWork;
 
 /// The core of one server. It runs Raft, holds this server's copy of the replicated state, and does
 /// the leader's work while this server leads.
+///
+/// `role.is_leader` is true while the leader's tasks run. After a lost election it stays set until
+/// `role::update_leadership` is called, whereas `leads()` also asks Raft, and so has no such lag.
 pub struct Replica {
     pub(crate) state: ReplicaState,
     /// True after a fatal error. Further steps then do nothing.
@@ -164,7 +167,8 @@ impl Replica {
         }
         self.advance_clocks(now, wall_ms, &mut effects);
 
-        // After the first fatal error, `and_then` skips all further work that can fail.
+        // After the first fatal error, `and_then` skips all further work that can fail. `tick`
+        // still runs, but `run_until_idle` does not, so no entry is stored and no message is sent.
         let mut result = Ok(());
         for input in inputs {
             result = result.and_then(|()| handle_input(&mut self.state, input, &mut effects));
@@ -357,12 +361,12 @@ fn receive_raft(
         return Ok(());
     }
 
-    let members = replica.log.consensus.members();
+    let raft_members = replica.log.consensus.members();
     replica
         .log
         .apply
         .chain_check
-        .receive(from, &raft, members)?;
+        .receive(from, &raft, raft_members)?;
     replica.leadership.succession.receive(&raft);
     autopilot::record_answer(replica, from, &raft);
     if raft.kind == MessageKind::ReadIndex && role::holds_reads(replica) {
@@ -515,9 +519,6 @@ fn finish_step(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effe
 
 /// On the leader, appends queued writes to the Raft log, up to the limit on entries that are not
 /// yet durable.
-///
-/// This tests `leads()` and not `role.is_leader`. That flag stays set for a moment after the
-/// leadership is lost, whereas `leads()` checks Raft's current state too.
 fn propose_queued(replica: &mut ReplicaState) {
     if replica.leadership.tasks.writes.has_queued() && replica.leads() {
         let (leader_tasks, context) = replica.leader_context();
@@ -555,9 +556,11 @@ fn renew_lease_if_due(replica: &mut ReplicaState) {
     let driver_now = replica.clock.driver_now();
     // Do not renew the leader's read lease once a transfer of leadership has begun in this term.
     // The successor may take over at any time, without waiting for the lease to expire.
-    let has_transfer_begun = replica.leadership.transfer.term == replica.role.term;
+    let last_transfer_term = replica.leadership.transfer.term;
+    let has_transfer_begun = last_transfer_term == replica.role.term;
     let may_renew = replica.role.is_leader && !has_transfer_begun;
     if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
+        // Raft confirms a renewal just like a batch of reads, so both share one series of numbers.
         let number = replica.requests.reads.next_number();
         replica.leadership.lease.renew(number, driver_now);
         replica.log.consensus.confirm_read(number);
@@ -567,8 +570,8 @@ fn renew_lease_if_due(replica: &mut ReplicaState) {
 /// If Raft's leader or term has changed, queues the unconfirmed reads and the forwarded requests to
 /// be sent again, this time to the new leader.
 ///
-/// The leader is taken from Raft itself. `replica.role` may still name the previous one, because it
-/// is updated only at the end of `Replica::step`.
+/// The current leader is taken from Raft itself. `role.leader` still names the leader of the
+/// previous step, because only `role::publish`, in `finish_step`, updates that field.
 fn resend_if_leader_changed(replica: &mut ReplicaState, now: Duration) {
     let leader_and_term = (replica.log.consensus.leader(), replica.log.consensus.term());
     if (replica.role.leader, replica.role.term) != leader_and_term {
@@ -580,23 +583,28 @@ fn resend_if_leader_changed(replica: &mut ReplicaState, now: Duration) {
         .set_leader(now, leader_and_term, replica.config.leader_wait);
 }
 
-/// Applies entries, publishes the new state, and then answers their writes.
+/// Applies entries, publishes the new state, and then answers their writes. A write is answered in
+/// one of three ways:
+///
+/// - This server forwarded it, and has no response from the leader: `forwarding.take` finds it.
+/// - This server proposed it as the leader: `answer_writes` sends the answer.
+/// - This server forwarded it, and has held back the leader's response: `forwarding.applied`
+///   releases that.
 fn apply_committed(
     replica: &mut ReplicaState,
     committed: &[LogEntry],
     effects: &mut Vec<Effect>,
 ) -> Result<(), Fatal> {
-    let mut answers = Vec::new();
+    let mut forwarded_replies = Vec::new();
     let now = replica.clock.now();
     let events = replica
         .log
         .commit(now, committed, |entry, origin, outcome| {
-            // If this server forwarded the entry's write to the leader, its client is still
-            // waiting. The leader normally sends no result, so reply with the outcome of applying
-            // the entry here.
+            // The leader normally sends no result for a forwarded write, so reply with the outcome
+            // of applying the entry here.
             let forwarded = origin.and_then(|origin| replica.requests.forwarding.take(&origin));
             match forwarded {
-                Some(request) => answers.push(Effect::Reply {
+                Some(request) => forwarded_replies.push(Effect::Reply {
                     request,
                     result: Ok(outcome),
                 }),
@@ -613,14 +621,12 @@ fn apply_committed(
         view: replica.log.view().clone(),
         events,
     }));
-    effects.append(&mut answers);
+    effects.append(&mut forwarded_replies);
     // A new leader queues clients' writes until its own first log entries are applied. That may
     // just have happened, so try the queued writes again.
     propose_queued(replica);
     leader_work::answer_writes(replica, effects);
-    answer_clients(
-        replica.requests.forwarding.applied(replica.log.apply.at()),
-        effects,
-    );
+    let released_replies = replica.requests.forwarding.applied(replica.log.apply.at());
+    answer_clients(released_replies, effects);
     Ok(())
 }

@@ -1,12 +1,13 @@
 //! Transfers the leadership to another server: before this one stops or leaves, when its disk is
-//! full or stalled, and when an operator asks for it. An ordinary election begins only after a time
-//! of silence. A leader that picks its successor saves clients that time.
+//! bad, and when an operator asks for it. That saves clients the silence before an election. `tick`
+//! finds a reason, picks a successor (`choose_successor`), and hands over.
+//!
+//! A disk is *full* if it has little or no space, *stalled* if one write takes very long, and
+//! *unwritable* if freeing space would not help. It is *blocked* if it has no space or is
+//! unwritable. A server's *delay* is the number of ticks that it takes to store a log entry.
 //!
 //! A leader with a bad disk still answers reads and renews sessions, but an election needs the
 //! disks of a majority. So it hands over only if its successor and a majority are doing better.
-//!
-//! A server's delay is the number of ticks that it takes to store a log entry. The lease is the
-//! time during which the leader may answer reads without asking the other servers.
 
 use std::time::Duration;
 
@@ -37,6 +38,9 @@ const BETTER_FACTOR: u32 = 4;
 /// A server's disk is fast enough for a leader if it stores a log entry in fewer ticks than this.
 /// 20 ticks are two seconds.
 const DELAY_TICKS_MAX: u32 = 20;
+/// The end time of the read lease if the leader holds none. During a lease, the leader may answer
+/// reads without asking the other servers.
+const NO_LEASE: Duration = Duration::ZERO;
 /// A value for `ticks_max` that accepts a successor however long it takes to store a log entry.
 const ANY_DELAY: u32 = u32::MAX;
 /// Lets the function `successor` choose any server as the next leader.
@@ -100,15 +104,15 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
     let better_ticks_max = own_ticks.div_ceil(BETTER_FACTOR);
     let has_space = |id| has_disk_space(replica, id);
     match reason {
-        HandOver::StalledDisk => quick_successor(replica, better_ticks_max, |_any_server| true),
+        HandOver::StalledDisk => fast_disk_successor(replica, better_ticks_max, |_any_server| true),
         // The leader's disk is almost full, but can still be written. The successor needs free
         // space, but its disk need not be faster than the leader's.
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
-            quick_successor(replica, DELAY_TICKS_MAX, has_space)
+            fast_disk_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader cannot write to its disk at all. Its own delay keeps growing, so even a slow
-        // server with free space qualifies eventually.
-        _ => quick_successor(replica, better_ticks_max, has_space),
+        // The leader's disk has no space left, or is unwritable. Its own delay keeps growing, so
+        // even a slow server with free space qualifies eventually.
+        _ => fast_disk_successor(replica, better_ticks_max, has_space),
     }
 }
 
@@ -118,22 +122,22 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
 /// Returns `None` unless a majority of the voters have fast disks. Each voter must write its vote
 /// to disk, so with slow disks the election would leave the cluster without a leader for a long
 /// time.
-fn quick_successor(
+fn fast_disk_successor(
     replica: &ReplicaState,
     ticks_max: u32,
     is_allowed: impl Fn(u64) -> bool,
 ) -> Option<u64> {
     let now = replica.clock.now();
     let delays = &replica.leadership.transfer.delays;
-    let is_quick = |id| is_responsive(replica, id, now) && delays.ticks(id) < ticks_max;
+    let is_fast = |id| is_responsive(replica, id, now) && delays.ticks(id) < ticks_max;
     let has_majority = |voters: &[u64]| {
-        voters.is_empty() || voters.iter().filter(|id| is_quick(**id)).count() > voters.len() / 2
+        voters.is_empty() || voters.iter().filter(|id| is_fast(**id)).count() > voters.len() / 2
     };
     let members = replica.log.members();
     if !has_majority(&members.voters) || !has_majority(&members.old_voters) {
         return None;
     }
-    voter_with_longest_log(replica, |id| is_quick(id) && is_allowed(id))
+    voter_with_longest_log(replica, |id| is_fast(id) && is_allowed(id))
 }
 
 /// Returns the voter with the longest log among those that `is_allowed` accepts. Voters with a
@@ -159,10 +163,13 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     };
     let writes = &mut replica.leadership.tasks.writes;
     writes.set_disk_space(space, now, takeover_until);
+    fail_writes_of_blocked_sole_server(replica, space);
+}
 
-    // If the cluster's only server cannot write to its disk, nobody else can commit the writes in
-    // its log. Send their clients `ClusterError::Unsaved`, or they could wait for ever. With a disk
-    // that is merely full, do so only once it has stalled, because space may be freed soon.
+/// Fails the writes in the log with `ClusterError::Unsaved` if the cluster's only server cannot
+/// write to its disk. Nobody else can commit them, so their clients could wait for ever.
+fn fail_writes_of_blocked_sole_server(replica: &mut ReplicaState, space: DiskSpace) {
+    // With a disk that is merely full, wait until it has stalled, because space may be freed soon.
     let has_waited_in_vain =
         space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {
@@ -206,27 +213,14 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
     // Measure the voters' disks, to find a fast successor. The followers can store the probe even
-    // if the leader's disk is full or unwritable.
+    // though the leader cannot. While the leader has not stored it, no further probe is added.
     if space.is_blocked() {
         probe_disks(replica);
     }
 
     let reason = hand_over_reason(replica, now, space);
-    // `transfer.term` is the last term in which this server began to transfer its leadership to
-    // another server.
-    let has_begun = replica.leadership.transfer.term == replica.role.term;
-    let to = match reason {
-        Some(HandOver::Requested) => successor(replica, requested_target(replica)),
-        Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
-        Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
-        // Finish a transfer even if its cause has gone away. The request to take over cannot be
-        // withdrawn, so this leader can hold no lease again in this term, and would have to confirm
-        // every read with a majority.
-        None if has_begun => {
-            quick_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
-        }
-        None => None,
-    };
+    let has_begun = has_begun_transfer(replica);
+    let to = choose_successor(replica, reason);
     if to.is_none() && matches!(reason, Some(HandOver::FullDisk)) {
         refresh_delays(replica, now);
     }
@@ -238,13 +232,35 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
         effects.push(Effect::Notice(Notice::HandsOver(reason)));
     }
     // Give up the read lease first, because the next leader does not wait for it to expire, and
-    // reads here could miss its writes. Hand over on the next tick, when the threads that serve
-    // reads know that the lease is gone.
-    let has_lease = replica.leadership.lease.until() != Duration::ZERO;
+    // reads here could miss its writes. The lease is not renewed once a transfer has begun. Hand
+    // over on the next tick, when the threads that serve reads know that the lease is gone.
+    let has_lease = replica.leadership.lease.until() != NO_LEASE;
     if has_lease {
         replica.leadership.lease.revoke();
     } else {
         replica.log.consensus.hand_over(to);
+    }
+}
+
+/// True if this leader has begun to transfer its leadership in the current term.
+fn has_begun_transfer(replica: &ReplicaState) -> bool {
+    replica.leadership.transfer.term == replica.role.term
+}
+
+/// Picks the server that should take over for this `reason`. Returns `None` if no transfer is
+/// needed, or no server qualifies.
+fn choose_successor(replica: &ReplicaState, reason: Option<HandOver>) -> Option<u64> {
+    match reason {
+        Some(HandOver::Requested) => successor(replica, requested_target(replica)),
+        Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
+        Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
+        // Finish a transfer even if its cause has gone away. The request to take over cannot be
+        // withdrawn, so this leader can hold no lease again in this term, and would have to confirm
+        // every read with a majority.
+        None if has_begun_transfer(replica) => {
+            fast_disk_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
+        }
+        None => None,
     }
 }
 
@@ -262,15 +278,15 @@ fn probe_disks(replica: &mut ReplicaState) {
     }
 }
 
-/// Measures the speed of the voters' disks again. Call this when a leader with a full disk has
-/// found no server to hand its leadership to. Does nothing if no server could take over even with
-/// fast disks.
+/// Measures the voters' disks again, at most once per `REFRESH_INTERVAL`, for a leader whose disk
+/// is almost full and who has found no successor. Does nothing if no server could take over even
+/// with fast disks.
 ///
-/// Speeds are normally measured during writes, but a leader with a full disk accepts few writes.
-/// Without this function, one bad measurement could block the transfer for ever.
+/// Delays are normally measured during writes, but such a leader accepts few writes. Without this
+/// function, one bad measurement could block the transfer for ever.
 fn refresh_delays(replica: &mut ReplicaState, now: Duration) {
     let has_candidate =
-        quick_successor(replica, ANY_DELAY, |id| has_disk_space(replica, id)).is_some();
+        fast_disk_successor(replica, ANY_DELAY, |id| has_disk_space(replica, id)).is_some();
     if has_candidate && now >= replica.leadership.transfer.probe_due {
         replica.leadership.transfer.probe_due = now + REFRESH_INTERVAL;
         probe_disks(replica);

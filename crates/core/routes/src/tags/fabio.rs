@@ -1,11 +1,15 @@
 //! Reads Fabio's tags, such as `urlprefix-example.org/api strip=/api`. Each tag declares one route.
+//! After the prefix comes the *source* (the host, port and path to match), and then the options.
+//! Warnings name a route by its `subject`, which is the tag without its options.
 //!
-//! After the prefix comes the *source* (the host, port and path to match), and then the options. An
-//! invalid option normally causes only a warning. But if it may have been meant to protect the
-//! route, the route is *closed*: it answers 503. An invalid source or `redirect` drops the route.
-//! `subject` is the tag without its options, by which warnings name the route.
+//! - The route is *dropped* if its source, or the `redirect` of an HTTP route, is invalid.
+//! - It is *closed*, and answers 503, if a bad option may have been meant to protect it
+//!   (`may_protect`), or if it is a TCP route with `auth` or `redirect`.
+//! - Otherwise it is served, with a warning.
 //!
 //! Source: Fabio 1.6, "Quickstart", "Config Language" and the pages of its features.
+
+use std::str::SplitWhitespace;
 
 use ipnet::IpNet;
 use tribune_api::suggestions::edit_distance;
@@ -37,6 +41,7 @@ struct RouteOptions {
     backend: BackendKey,
     /// The route's IP allow and deny lists, and a `Part::Closed` for each invalid option that may
     /// have been meant to restrict access. They are checked before the authentication in `auth`.
+    /// A `Part::Closed` closes the route wherever it stands, and the first one is reported.
     access_checks: Vec<Part>,
     auth: Vec<Part>,
     strip: Option<String>,
@@ -87,22 +92,7 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
         let reason = "a comma does not start another route, so give each route its own tag";
         reader.warn(&subject, invalid(&subject, reason), Effect::Served);
     }
-    let mut options = RouteOptions::default();
-    if tag.len() > ROUTING_TAG_BYTES_MAX {
-        // The options of an overlong tag are not parsed, but one of them might restrict access. So
-        // close the route instead of serving it without that restriction.
-        options.access_checks.push(Part::Closed(too_long()));
-    } else {
-        for word in words {
-            match options.add(word) {
-                Ok(()) => {}
-                Err(problem) if may_protect(word) => {
-                    options.access_checks.push(Part::Closed(problem))
-                }
-                Err(problem) => reader.warn(&subject, problem, Effect::Served),
-            }
-        }
-    }
+    let options = read_options(reader, tag, &subject, words);
     match build_route(reader, &subject, raw_source, options) {
         Ok(route) => Some(route),
         Err(problem) => {
@@ -112,6 +102,32 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
     }
 }
 
+/// Parses `words`, the options of `tag`. An invalid option closes the route or causes a warning.
+fn read_options(
+    reader: &Reader<'_>,
+    tag: &str,
+    subject: &str,
+    words: SplitWhitespace<'_>,
+) -> RouteOptions {
+    let mut options = RouteOptions::default();
+    if tag.len() > ROUTING_TAG_BYTES_MAX {
+        // The options of an overlong tag are not parsed, but one of them might restrict access. So
+        // close the route instead of serving it without that restriction.
+        options.access_checks.push(Part::Closed(too_long()));
+        return options;
+    }
+    for word in words {
+        match options.add(word) {
+            Ok(()) => {}
+            Err(problem) if may_protect(word) => options.access_checks.push(Part::Closed(problem)),
+            Err(problem) => reader.warn(subject, problem, Effect::Served),
+        }
+    }
+    options
+}
+
+/// Builds the route of one tag. `raw_source` is its source as written, in which `$DC` has not been
+/// replaced yet. An error drops the route.
 fn build_route(
     reader: &Reader<'_>,
     subject: &str,
@@ -123,8 +139,8 @@ fn build_route(
         // drop the route instead of closing it.
         return Err(too_long());
     }
-    let expanded_source = with_datacenter(raw_source, &reader.settings.datacenter);
-    let source = Source::parse(&expanded_source).map_err(|reason| invalid(subject, reason))?;
+    let source_text = with_datacenter(raw_source, &reader.settings.datacenter);
+    let source = Source::parse(&source_text).map_err(|reason| invalid(subject, reason))?;
     let is_only_port = source.host.is_empty() && source.path.is_empty();
     let is_tcp = options.has_tcp_proto || is_only_port;
     let (transport, listeners) = source
@@ -138,9 +154,8 @@ fn build_route(
     } else {
         source.path
     };
-    let host_and_port = expanded_source.split('/').next().unwrap_or_default();
-    let (parts, action) =
-        options.into_parts_and_action(reader.service, &expanded_source, is_tcp)?;
+    let host_and_port = source_text.split('/').next().unwrap_or_default();
+    let (parts, action) = options.into_parts_and_action(reader.service, &source_text, is_tcp)?;
     Ok(DeclaredRoute {
         origin: Origin::Fabio {
             service: reader.service.to_owned(),
@@ -249,16 +264,7 @@ impl RouteOptions {
             "pxyproto" => {
                 self.backend.proxy_protocol = parse_flag(name, value)?.then_some(ProxyProtocol::V1)
             }
-            "weight" => {
-                let weight =
-                    millionths(value).ok_or_else(|| expected(name, "a share, such as 0.05"))?;
-                self.weight_millionths = if weight > 0 { Some(weight) } else { None };
-                // A weight above 1 is probably a mistake, but it has been stored above and stays in
-                // effect. The caller turns this error into a warning.
-                if weight > Share::WHOLE {
-                    return Err(invalid(name, "1 is all requests, so write 0.1 for a tenth"));
-                }
-            }
+            "weight" => self.set_weight(value)?,
             "host" if value == "dst" => self.backend.host = HostHeader::Instance,
             "host" if value.splitn(2, ':').all(is_host_name) => {
                 self.backend.host = HostHeader::Fixed(value.to_owned());
@@ -276,6 +282,21 @@ impl RouteOptions {
         }
         if matches!(name, "auth" | "host" | "prepend" | "redirect" | "strip") {
             self.http_only.push(name.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Records the option `weight`. A weight above 1 is probably a mistake, so it returns an error
+    /// for the caller to warn about, but it still takes effect.
+    fn set_weight(&mut self, value: &str) -> Result<(), Problem> {
+        let weight =
+            millionths(value).ok_or_else(|| expected("weight", "a share, such as 0.05"))?;
+        self.weight_millionths = if weight > 0 { Some(weight) } else { None };
+        if weight > Share::WHOLE {
+            return Err(invalid(
+                "weight",
+                "1 is all requests, so write 0.1 for a tenth",
+            ));
         }
         Ok(())
     }
@@ -309,7 +330,7 @@ impl RouteOptions {
     fn into_parts_and_action(
         self,
         service: &str,
-        source: &str,
+        source_text: &str,
         is_tcp: bool,
     ) -> Result<(Vec<Part>, Action), Problem> {
         let RouteOptions {
@@ -320,6 +341,7 @@ impl RouteOptions {
         } = self;
         let mut rewrites = Vec::new();
         if is_tcp {
+            // Undo the option `host`, which works only with HTTP, by restoring the default.
             backend.host = HostHeader::Client;
         } else {
             parts.extend(self.auth);
@@ -330,13 +352,14 @@ impl RouteOptions {
                 rewrites.push(Rewrite::AddPrefix(prefix));
             }
             if let Some(redirect) = self.redirect {
+                // Rewrites normally belong to a backend. A redirect has none, so they become steps.
                 parts.extend(rewrites.into_iter().map(Step::Rewrite).map(Part::Step));
                 return Ok((parts, Action::Redirect(redirect?)));
             }
         }
 
         backend.service = service.to_owned();
-        backend.subset = Subset::Declared(backend_name(source, weight_millionths, &rewrites));
+        backend.subset = Subset::Declared(backend_name(source_text, weight_millionths, &rewrites));
         let share = weight_millionths.map_or(Share::Even, Share::EachInstance);
         let splits = vec![Split {
             backend,
@@ -356,8 +379,8 @@ impl RouteOptions {
 /// Returns the name of the backend that a Fabio tag declares. Instances with the same name are
 /// grouped into one backend, which has a single weight and a single list of rewrites. So the name
 /// includes both, to keep instances with different values apart.
-fn backend_name(source: &str, weight_millionths: Option<u32>, rewrites: &[Rewrite]) -> String {
-    let mut name = vec![source.to_owned()];
+fn backend_name(source_text: &str, weight_millionths: Option<u32>, rewrites: &[Rewrite]) -> String {
+    let mut name = vec![source_text.to_owned()];
     if let Some(weight) = weight_millionths {
         name.push(format!("weight {weight}"));
     }

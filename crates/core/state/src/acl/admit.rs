@@ -15,6 +15,7 @@ use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
 use super::Resource::{Acl, Key, Node, Operator, Service, Session};
+use super::rules::Need;
 use super::write::refuse_bootstrap;
 use super::{Access, AclCommand, AclKind, Denial, Permissions};
 use crate::backup::BackupCommand;
@@ -31,8 +32,14 @@ use crate::session::SessionCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
 use crate::{Command, Outcome, Refusal, View, prepared_query, replication};
 
+/// The write has no immediate outcome, and should be proposed to Raft.
+const PROPOSE: Option<Outcome> = None;
+/// The catalog write may go ahead.
+const NOT_REFUSED: Option<Refusal> = None;
+
 /// Checks the permissions for a write before it is proposed to Raft. Returns `None` if the write
-/// should be proposed, or its result if it can be answered at once without a Raft log entry.
+/// should be proposed. Returns an outcome, which may be a success or a refusal, if the write can be
+/// answered at once without a Raft log entry.
 ///
 /// # Errors
 /// Fails if the caller lacks a permission that the write needs.
@@ -43,22 +50,20 @@ pub fn admit(
 ) -> Result<Option<Outcome>, Denial> {
     match command {
         // This also validates the prepared query, so it must run even for `Permissions::All`.
-        Command::Prepared(command) => {
-            return prepared_query::admit(view.tables(), permissions, command);
-        }
+        Command::Prepared(command) => prepared_query::admit(view.tables(), permissions, command),
         // Access control is off, or a server is writing.
-        _ if *permissions == Permissions::All => {}
-        Command::Kv(command) => kv(permissions, command)?,
-        Command::Copies(command) => replication::admit(permissions, command)?,
+        _ if *permissions == Permissions::All => Ok(PROPOSE),
+        Command::Kv(command) => kv(permissions, command).map(|()| PROPOSE),
+        Command::Copies(command) => replication::admit(permissions, command).map(|()| PROPOSE),
         Command::Session(SessionCommand::Create(row)) => {
-            permissions.require(Session.write(&row.node))?
+            propose_if_allowed(permissions, Session.write(&row.node))
         }
         Command::Session(SessionCommand::Destroy(id)) => match view.sessions().get(*id) {
-            Some(row) => permissions.require(Session.write(&row.node))?,
-            None if permissions.allows(Session.write("").and_below()) => {}
+            Some(row) => propose_if_allowed(permissions, Session.write(&row.node)),
+            None if permissions.allows(Session.write("").and_below()) => Ok(PROPOSE),
             // Destroying a session that does not exist counts as success. Reply without writing a
             // log entry, or a caller without permissions could fill the log.
-            None => return Ok(Some(Outcome::Flag(true))),
+            None => Ok(Some(Outcome::Flag(true))),
         },
         Command::Catalog(command) => {
             let catalog = CatalogWrite {
@@ -66,27 +71,30 @@ pub fn admit(
                 permissions,
             };
             let refusal = catalog.authorize_command(command)?;
-            return Ok(refusal.map(Outcome::Refused));
+            Ok(refusal.map(Outcome::Refused))
         }
         Command::Txn(txn) => {
-            return Ok(refused_ops(view.catalog(), permissions, &txn.ops).map(Outcome::Txn));
+            let denied = refused_ops(view.catalog(), permissions, &txn.ops);
+            Ok(denied.map(Outcome::Txn))
         }
         Command::System(
             SystemCommand::Autopilot(_)
             | SystemCommand::FeatureGates(_)
             | SystemCommand::Mode(_)
             | SystemCommand::Leave { .. },
-        ) => permissions.require(Operator.write(""))?,
-        Command::History(HistoryCommand::Undo { target, .. } | HistoryCommand::Purge(target)) => {
-            permissions.require(target.need(Access::Write))?
+        )
+        | Command::History(HistoryCommand::Limit(..)) => {
+            propose_if_allowed(permissions, Operator.write(""))
         }
-        Command::History(HistoryCommand::Limit(..)) => permissions.require(Operator.write(""))?,
+        Command::History(HistoryCommand::Undo { target, .. } | HistoryCommand::Purge(target)) => {
+            propose_if_allowed(permissions, target.need(Access::Write))
+        }
         Command::Push(
             PushCommand::Part { prefix, .. }
             | PushCommand::Finish { prefix, .. }
             | PushCommand::FinishIf { prefix, .. }
             | PushCommand::Stop { prefix, .. },
-        ) => permissions.require(Key.write(prefix).and_below())?,
+        ) => propose_if_allowed(permissions, Key.write(prefix).and_below()),
         // Only the servers themselves may propose these commands.
         Command::System(_)
         | Command::Push(PushCommand::Pass { .. } | PushCommand::Follow(_))
@@ -97,19 +105,25 @@ pub fn admit(
         | Command::Backup(BackupCommand::Schedule(_))
         | Command::Acl(
             AclCommand::AllowBootstrap(_) | AclCommand::BuiltIn(_) | AclCommand::Copy(_),
-        ) => {
-            return Err(Denial::ServersOnly);
-        }
+        ) => Err(Denial::ServersOnly),
         // Bootstrapping needs no permission, and is refused only if it has already happened.
-        Command::Acl(AclCommand::Bootstrap { .. }) => return Ok(refuse_bootstrap(view.acl())),
+        Command::Acl(AclCommand::Bootstrap { .. }) => Ok(refuse_bootstrap(view.acl())),
         Command::Acl(AclCommand::Delete(AclKind::Token, id))
             if id.eq_ignore_ascii_case(permissions.accessor()) =>
         {
-            return admit_self_deletion(view, permissions, id);
+            admit_self_deletion(view, permissions, id)
         }
-        Command::Backup(_) | Command::Acl(_) => permissions.require(Acl.write(""))?,
+        Command::Backup(_) | Command::Acl(_) => propose_if_allowed(permissions, Acl.write("")),
     }
-    Ok(None)
+}
+
+/// Admits a write for which the single permission `need` is enough.
+fn propose_if_allowed(
+    permissions: &Permissions,
+    need: Need<'_>,
+) -> Result<Option<Outcome>, Denial> {
+    permissions.require(need)?;
+    Ok(PROPOSE)
 }
 
 /// Decides whether the token `id` may delete itself. It may only if an auth method created it,
@@ -124,7 +138,7 @@ fn admit_self_deletion(
         .get(AclKind::Token, id)
         .is_some_and(|row| !row.method().is_empty());
     if is_logout {
-        return Ok(None);
+        return Ok(PROPOSE);
     }
     permissions.require(Acl.write(""))?;
     let message = "Deletion of the request's own token is not permitted".to_owned();
@@ -183,6 +197,7 @@ pub fn op_denials(
             TxnOp::Kv(KvOp::CheckIndex(key, _) | KvOp::CheckSession(key, _)) => {
                 permissions.require(Key.read(key))
             }
+            // Unlike the two checks above, this one needs write permission.
             TxnOp::Kv(KvOp::CheckNotExists(key)) => permissions.require(Key.write(key)),
             TxnOp::Kv(KvOp::Get(_) | KvOp::GetOr(_) | KvOp::GetTree(_))
             | TxnOp::Node(Verb::Get, _)
@@ -230,13 +245,14 @@ impl CatalogWrite<'_> {
             CatalogCommand::Batch(commands) => {
                 for command in commands {
                     let refusal = self.authorize_command(command)?;
-                    // A refused registration refuses the whole batch. A refused deregistration does
-                    // not, because agents often deregister something that is already gone.
+                    // A refused registration refuses the whole batch. A deregistration is refused
+                    // only if its service or check does not exist. That does not stop the batch,
+                    // because agents often deregister something that is already gone.
                     if refusal.is_some() && matches!(command, CatalogCommand::Register(_)) {
                         return Ok(refusal);
                     }
                 }
-                Ok(None)
+                Ok(NOT_REFUSED)
             }
         }
     }
@@ -264,7 +280,7 @@ impl CatalogWrite<'_> {
                 .is_some_and(|service| service_id_of(service) == check.service_id);
             self.authorize_check(node, check, is_service_authorized)?;
         }
-        Ok(None)
+        Ok(NOT_REFUSED)
     }
 
     /// True if the registration would create its node or change one of the node's fields.
@@ -302,7 +318,7 @@ impl CatalogWrite<'_> {
             },
             (None, None) => {
                 self.permissions.require(Node.write(node))?;
-                return Ok(None);
+                return Ok(NOT_REFUSED);
             }
         };
 
@@ -313,7 +329,7 @@ impl CatalogWrite<'_> {
                 .require(Node.write(node))
                 .map_err(|_| owner_denial)?;
         }
-        Ok(None)
+        Ok(NOT_REFUSED)
     }
 
     /// Refuses to remove a service or check that does not exist, because it is unknown which
@@ -362,7 +378,10 @@ impl CatalogWrite<'_> {
         row: &CheckRow,
         is_service_authorized: bool,
     ) -> Result<(), Denial> {
-        if !is_service_authorized || row.service_id.is_empty() {
+        // A check without a service belongs to the node, for which a service's permission does not
+        // count.
+        let is_node_check = row.service_id.is_empty();
+        if is_node_check || !is_service_authorized {
             self.authorize_owner(node, &row.service_id)?;
         }
 

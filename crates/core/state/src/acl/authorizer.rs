@@ -44,9 +44,32 @@ impl CompiledRule {
     }
 }
 
-/// Names and prefixes, sorted by `scope_key`. Each value holds a rule that supplies the name or
-/// prefix, and the permissions that a token has used on it.
-type Scopes<'a> = SortedMap<(Resource, &'a String, bool), (&'a Rule, Vec<&'a Rule>)>;
+/// A name or prefix that may need a rule in a minimal policy.
+struct Scope<'a> {
+    /// A rule for this name or prefix. Its access is irrelevant.
+    pattern: &'a Rule,
+    /// The permissions that a token has used on exactly this name or prefix.
+    uses: Vec<&'a Rule>,
+}
+
+impl<'a> Scope<'a> {
+    fn unused(pattern: &'a Rule) -> Scope<'a> {
+        Scope {
+            pattern,
+            uses: Vec::new(),
+        }
+    }
+}
+
+/// Whether a scope is a prefix or one exact name. A prefix sorts first, because it covers the name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Extent {
+    Prefix,
+    Exact,
+}
+
+/// Scopes by their `scope_key`, so that each comes after the prefixes that cover it.
+type Scopes<'a> = SortedMap<(Resource, &'a String, Extent), Scope<'a>>;
 
 impl Authorizer {
     pub fn new(policies: &[NamedRules], allows_by_default: bool) -> Authorizer {
@@ -83,13 +106,13 @@ impl Authorizer {
     }
 
     pub fn allows(&self, need: Need<'_>) -> bool {
-        self.grants(self.deciding_rule(need), need)
+        self.rule_allows(self.deciding_rule(need), need)
     }
 
     /// True if this access is allowed for at least one name of the resource.
     pub fn allows_any(&self, resource: Resource, access: Access) -> bool {
         let every_name = resource.need(access, "").and_below();
-        self.grants(self.matching_rule(every_name), every_name)
+        self.rule_allows(self.matching_rule(every_name), every_name)
             || self
                 .rules_below(every_name)
                 .any(|compiled| compiled.rule.access.includes(access))
@@ -106,7 +129,7 @@ impl Authorizer {
 
     /// Returns a minimal policy for a token that has used the permissions in `used`, each given as
     /// the rule that would grant it. Any part of `used` that this authorizer denies stays denied in
-    /// the result.
+    /// the result. The result assumes that the default policy is deny.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
         let scopes = self.scopes_of(used);
 
@@ -116,19 +139,12 @@ impl Authorizer {
         // entry can be forgotten at the first scope to which it does not apply.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
-        for (scope, uses) in scopes.into_values() {
-            covering_uses.retain(|rule| covers(rule, scope));
+        for Scope { pattern, uses } in scopes.into_values() {
+            covering_uses.retain(|rule| covers(rule, pattern));
             covering_uses.extend(uses);
-            covering_rules.retain(|rule| covers(rule, scope));
+            covering_rules.retain(|rule| covers(rule, pattern));
 
-            // Grant the highest access that the token has used for this name or prefix, and that
-            // its current policies still allow.
-            let access = covering_uses
-                .iter()
-                .map(|rule| rule.access)
-                .filter(|access| self.grants_at(scope, *access))
-                .max()
-                .unwrap_or(Access::Deny);
+            let access = self.highest_allowed_use(pattern, &covering_uses);
             let inherited = covering_rules
                 .last()
                 .map_or(Access::Deny, |rule| rule.access);
@@ -137,7 +153,7 @@ impl Authorizer {
             if access != inherited {
                 let rule = Rule {
                     access,
-                    ..scope.clone()
+                    ..pattern.clone()
                 };
                 covering_rules.push(rule.clone());
                 rules.push(rule);
@@ -146,14 +162,32 @@ impl Authorizer {
         rules
     }
 
+    /// Returns the highest access in `uses` that the policies still allow on the name or prefix of
+    /// `pattern`, or `Deny` if they allow none. A use is a read, a list or a write, in rising
+    /// order.
+    ///
+    /// For a prefix, only the rule that matches the prefix itself is checked. So `app/` can be
+    /// allowed even though another rule denies `app/secret`.
+    fn highest_allowed_use(&self, pattern: &Rule, uses: &[&Rule]) -> Access {
+        let is_allowed = |access: &Access| {
+            let need = Need {
+                access: *access,
+                ..pattern.need()
+            };
+            self.rule_allows(self.matching_rule(need), need)
+        };
+        let allowed = uses.iter().map(|rule| rule.access).filter(is_allowed);
+        allowed.max().unwrap_or(Access::Deny)
+    }
+
     /// Collects the names and prefixes that may need a rule in a minimal policy for the permissions
     /// in `used`.
     fn scopes_of<'a>(&'a self, used: &'a [Rule]) -> Scopes<'a> {
         let mut scopes: Scopes<'a> = SortedMap::new();
         for rule in used {
             let key = scope_key(rule);
-            let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
-            uses.push(rule);
+            let scope = scopes.entry(key).or_insert(Scope::unused(rule));
+            scope.uses.push(rule);
         }
         // Add the names of the current rules below each used prefix, because the new policy must
         // not allow more than they do. If `app/secret` is denied now, a new rule that allows `app/`
@@ -161,7 +195,7 @@ impl Authorizer {
         for prefix in used.iter().filter(|rule| rule.is_prefix) {
             for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
                 let key = scope_key(rule);
-                scopes.entry(key).or_insert((rule, Vec::new()));
+                scopes.entry(key).or_insert(Scope::unused(rule));
             }
         }
         scopes
@@ -175,20 +209,8 @@ impl Authorizer {
             .sum()
     }
 
-    /// True if the policies allow `access` to the name or prefix in `scope`.
-    ///
-    /// For a prefix, only the rule that matches the prefix itself is checked. So this can be true
-    /// for `app/` even though another rule denies `app/secret`.
-    fn grants_at(&self, scope: &Rule, access: Access) -> bool {
-        let need = Need {
-            access,
-            ..scope.need()
-        };
-        self.grants(self.matching_rule(need), need)
-    }
-
     /// True if the rule `compiled` allows `need`. Without a rule, the default policy decides.
-    fn grants(&self, compiled: Option<&CompiledRule>, need: Need<'_>) -> bool {
+    fn rule_allows(&self, compiled: Option<&CompiledRule>, need: Need<'_>) -> bool {
         match compiled {
             Some(compiled) => compiled.rule.access.includes(need.access),
             // A default policy of "allow" never covers ACLs, or anybody could create a token.
@@ -197,12 +219,12 @@ impl Authorizer {
         }
     }
 
-    /// Returns the rule that grants or denies the requested permission `need`. If the request is
-    /// for a whole prefix, any rule for a name under that prefix can deny it by allowing too
-    /// little.
+    /// Returns the rule that allows or denies the requested permission `need`. For one name, that
+    /// is its `matching_rule`. A request for a whole prefix is also denied by any rule below that
+    /// prefix that allows too little.
     fn deciding_rule(&self, need: Need<'_>) -> Option<&CompiledRule> {
         let matching = self.matching_rule(need);
-        if !need.is_prefix || !self.grants(matching, need) {
+        if !need.is_prefix || !self.rule_allows(matching, need) {
             return matching;
         }
         self.rules_below(need)
@@ -264,8 +286,9 @@ impl Authorizer {
 /// and the name of the policy that it comes from.
 type MergedRules<'a> = SortedMap<(Resource, &'a String, bool), (Access, &'a Arc<str>)>;
 
-/// Merges the rules of all policies. If several rules have the same resource and name, the one with
-/// the greatest access wins. `Deny` is the greatest of all.
+/// Merges the rules of all policies. If several rules have the same resource and name, `Deny` wins,
+/// and otherwise the one that allows most. That is the order of `Access`: `Read`, `List`, `Write`,
+/// `Deny`.
 fn merge_rules(policies: &[NamedRules]) -> MergedRules<'_> {
     let mut merged = SortedMap::new();
     for NamedRules { name, rules } in policies {
@@ -297,14 +320,15 @@ fn add_implied_rules(merged: &mut MergedRules<'_>) {
     }
 }
 
-/// Returns a key that sorts rules by resource, and then by name. If a prefix rule and an exact rule
-/// have the same name, the prefix rule sorts first.
-///
-/// To get that order, the `bool` in the key is true for an exact rule. Note that the `bool` in the
-/// keys of `MergedRules` means the opposite.
-fn scope_key(rule: &Rule) -> (Resource, &String, bool) {
-    let is_exact = !rule.is_prefix;
-    (rule.resource, &rule.name, is_exact)
+/// Returns a key that sorts rules by resource, then by name, and then a prefix before an exact
+/// name.
+fn scope_key(rule: &Rule) -> (Resource, &String, Extent) {
+    let extent = if rule.is_prefix {
+        Extent::Prefix
+    } else {
+        Extent::Exact
+    };
+    (rule.resource, &rule.name, extent)
 }
 
 /// True if the rule `outer` applies to every name that `scope` applies to.

@@ -3,6 +3,10 @@
 //!
 //! Earlier log entries have loaded the backup into separate, *staged* tables. The functions here
 //! put those tables into use: all of them, only the ACL tables, or only the keys under a prefix.
+//!
+//! Some steps were added in later versions of Tribune. Each is skipped until the cluster has
+//! enabled the data format that introduced it, so that all servers apply a restore in the same way,
+//! and replaying an old log entry gives its original result.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -16,7 +20,7 @@ use crate::event::Event;
 use crate::history::HistoryTables;
 use crate::ids::{Index, Key};
 use crate::kv::{self, KvTables};
-use crate::level::{LEVEL_EXPIRY, LEVEL_MESH};
+use crate::level::{LEVEL_EXPIRY, LEVEL_MESH, LEVEL_SAFETY};
 use crate::mesh_ca::ConnectTables;
 use crate::session::SessionTables;
 use crate::store::{Tables, Writer};
@@ -29,14 +33,18 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
 
     // Only a secondary datacenter stores its primary's CA roots in `ca.primary`.
-    let is_from_secondary = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
+    let is_from_secondary = staged.connect.mesh.ca.primary.is_some();
+    // A backup without tokens leaves the current ACL tables in place.
+    let restores_acl = has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
-    if is_from_secondary {
+    if restores_acl && is_from_secondary {
         mark_acl_as_replicated(writer);
     }
 
+    // End the running rollouts of KV changes, because the restore replaces the keys they change.
     push::stop_all(writer);
     let index = writer.index;
+    // Record the index of this restore. No query is answered with a lower index from now on.
     writer.tables.backup.history.restored = index;
     report_session_changes(writer, &staged.sessions, &staged.kv);
 
@@ -44,9 +52,10 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     let previous_catalog = replace(&mut tables.catalog, staged.catalog);
     tables.kv = staged.kv;
     let previous_sessions = replace(&mut tables.sessions, staged.sessions);
+    // Keep the running lock delays, in which nobody may acquire the locks of ended sessions.
     tables.sessions.lock_delays = previous_sessions.lock_delays;
 
-    replace_history(tables, staged.history, highest, index);
+    replace_kv_history(tables, staged.history, highest, index);
     replace_mesh(tables, staged.connect, index);
 
     tables.coordinates = staged.coordinates;
@@ -64,12 +73,13 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
 }
 
 /// Records that the restored ACL data is a replica of the primary datacenter's, so that this
-/// datacenter, for example, asks the primary about tokens that it does not know.
+/// datacenter, for example, asks the primary about tokens that it does not know. Call this after
+/// `replace_acl`, which may clear that record.
 fn mark_acl_as_replicated(writer: &mut Writer<'_>) {
-    // Older versions of Tribune lack this step, and all servers must apply a restore in the same
-    // way. So skip it until all servers run a version that is new enough.
-    let are_all_servers_upgraded = writer.tables.copies.has_begun();
-    if are_all_servers_upgraded {
+    // The cluster begins to track replicated writes once all its servers support that. Older
+    // servers lack this step, and all servers must apply a restore in the same way.
+    let tracks_replication = writer.tables.copies.has_begun();
+    if tracks_replication {
         writer.tables.settings.has_acl_copies = true;
     }
 }
@@ -99,13 +109,11 @@ fn report_session_changes(
 
 /// Replaces the history of KV changes with that of the backup, or empties it if the backup has
 /// none. `highest` is the highest index in the backup, and `index` that of the restore.
-fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, index: Index) {
+fn replace_kv_history(tables: &mut Tables, staged: HistoryTables, highest: Index, index: Index) {
     let backup_has_history = staged.has_begun();
     if backup_has_history {
         let previous_history = replace(&mut tables.history, staged);
-        // Log formats older than `LEVEL_SAFETY` lack this step, and replaying an old log entry must
-        // give its original result.
-        if tables.has_safety_rules() {
+        if tables.system.level >= LEVEL_SAFETY {
             // Operators turn off the change history for keys that hold secrets, so that no old
             // values are kept. An older backup must not silently turn it back on.
             tables.history.keep_off(index, &previous_history);
@@ -135,9 +143,6 @@ fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
         // Certificates that were signed since the backup was taken are still in use. So if the
         // backup is an older state of the same CA, keep trusting the root certificates from before
         // the restore.
-        //
-        // Older versions of Tribune lack this step. Skip it while the cluster's log format is older
-        // than `LEVEL_EXPIRY`, so that replaying an old log entry gives its original result.
         if tables.system.level >= LEVEL_EXPIRY {
             tables
                 .connect
@@ -156,6 +161,8 @@ fn mark_changed(tables: &mut Tables, index: Index) {
         nodes: index,
         services: index,
         checks: index,
+        // This resets the indexes of the last removal of a service or node. No query is answered
+        // with an index below that of the restore anyway.
         ..TableIndexes::default()
     };
 }

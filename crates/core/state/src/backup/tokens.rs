@@ -4,8 +4,8 @@
 //! method, unless that would lock out the operator or a node.
 //!
 //! Throughout, `present` is the ACL tables of the running cluster, and `restored` those of the
-//! backup. `row` is a token in `present`, and `saved` is its version in the backup. A "manager" is
-//! a token that may write ACLs.
+//! backup. `row` is a token in `present`, and `saved` is the token with the same secret in the
+//! backup. A *manager* is a token with `acl:write`, which lets it grant itself any permission.
 //!
 //! Invariant: a token that is kept loses no rule, and no other token gains any.
 
@@ -72,12 +72,12 @@ pub struct TokenUse {
 /// `present`, into the backup's tables, `restored`. Returns a summary of the tokens that the
 /// restore keeps, removes and adds.
 ///
-/// Added rows get indexes above `saved_at`, the index at which the backup was saved. Otherwise a
-/// datacenter that has replicated everything up to `saved_at` would take them for rows that it had
-/// seen and that were since deleted.
+/// Added rows get indexes above `backup_index`, the index at which the backup was saved. Otherwise
+/// a datacenter that has replicated everything up to `backup_index` would take them for rows that
+/// it had seen and that were since deleted.
 pub fn keep_needed(
     present: &AclTables,
-    (restored, saved_at): (&mut AclTables, Index),
+    (restored, backup_index): (&mut AclTables, Index),
     usage: &TokenUse,
 ) -> TokenChanges {
     let mut changes = TokenChanges::default();
@@ -89,8 +89,7 @@ pub fn keep_needed(
             TokenNeed::Covered | TokenNeed::Never => false,
         };
         if is_needed {
-            let usable = usable_version(present, row, restored).cloned();
-            keep_token(present, row, restored, usable.as_deref(), saved_at);
+            keep_token(present, row, restored, backup_index);
             changes.kept.push(label(row));
         }
     }
@@ -144,7 +143,12 @@ enum TokenNeed {
     Never,
 }
 
-/// Decides whether a restore must keep the current token `row`.
+/// Decides whether a restore must keep the current token `row`. The first case that applies wins:
+///
+/// 1. The backup's version of the token can do all that `row` can: it need not be kept.
+/// 2. The operator, agents or replication depend on the token: it is kept.
+/// 3. The restore removes the auth method that issued the token: it is not kept.
+/// 4. Otherwise it is kept if an agent reports using it.
 ///
 /// `keeps_manager` is true if a token that never expires has `acl:write` both before and after the
 /// restore. If none does, each such current token is kept, so that someone can still manage ACLs.
@@ -160,17 +164,15 @@ fn token_need(
     };
     let secret_hash = fingerprint(token.secret.expose());
     let usable = usable_version(present, row, restored);
-    if usable.is_some_and(|saved| covers_permissions(restored, saved, present, row)) {
+    if usable.is_some_and(|saved| covers_permissions(present, row, restored, saved)) {
         return TokenNeed::Covered;
     }
 
-    if secret_hash == usage.of_caller
+    let is_indispensable = secret_hash == usage.of_caller
         || serves_agents(present, row)
         || serves_replication(present, row)
-    {
-        return TokenNeed::Always;
-    }
-    if !keeps_manager && is_permanent_manager(present, row) {
+        || (!keeps_manager && is_permanent_manager(present, row));
+    if is_indispensable {
         return TokenNeed::Always;
     }
     if loses_method(present, row, restored, usage) {
@@ -180,26 +182,23 @@ fn token_need(
     }
 }
 
-/// Returns the backup's version of the cluster's current token `row`. A restore brings that
-/// version's permissions back, because the operator may be restoring in order to undo a bad change
-/// to them.
+/// Returns the backup's version of the cluster's current token `row`, if the restore may go back to
+/// its permissions. The operator may be restoring in order to undo a bad change to them.
 ///
-/// Returns `None` if the backup lacks the token. Also returns `None` if the backup's version could
-/// not do the token's present job: `row` may manage ACLs or act as an agent's token, and the
-/// backup's version may not. Going back to that version could lock out an operator or an agent.
+/// Returns `None` if the backup lacks the token, or if going back could lock out an operator or an
+/// agent.
 fn usable_version<'a>(
     present: &AclTables,
     row: &AclRow,
     restored: &'a AclTables,
 ) -> Option<&'a Arc<AclRow>> {
     let saved = same_token(restored, row)?;
-    if may_write(restored, saved, Resource::Acl) {
+    if is_manager(restored, saved) {
         return Some(saved);
     }
-    if may_write(present, row, Resource::Acl) {
-        return None;
-    }
-    if !serves_agents(restored, saved) && serves_agents(present, row) {
+    let locks_out_operator = is_manager(present, row);
+    let locks_out_agents = serves_agents(present, row) && !serves_agents(restored, saved);
+    if locks_out_operator || locks_out_agents {
         return None;
     }
     Some(saved)
@@ -226,10 +225,13 @@ fn has_common_manager(present: &AclTables, restored: &AclTables) -> bool {
         })
 }
 
+fn is_manager(tables: &AclTables, token: &AclRow) -> bool {
+    may_write(tables, token, Resource::Acl)
+}
+
 /// True for a token that may write ACLs and never expires.
 fn is_permanent_manager(tables: &AclTables, row: &AclRow) -> bool {
-    may_write(tables, row, Resource::Acl)
-        && row.token().is_some_and(|token| token.expires_ms.is_none())
+    is_manager(tables, row) && row.token().is_some_and(|token| token.expires_ms.is_none())
 }
 
 /// Returns all tokens except the anonymous one.
@@ -259,7 +261,7 @@ fn label(row: &AclRow) -> String {
 /// This is false for a token with `acl:write`. Otherwise a restore would keep every global
 /// management token, because all of them may write nodes.
 fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
-    if may_write(tables, token, Resource::Acl) {
+    if is_manager(tables, token) {
         return false;
     }
     tables
@@ -304,14 +306,15 @@ fn rules<'a>(tables: &'a AclTables, token: &'a AclRow) -> impl Iterator<Item = &
 /// in the running cluster. If not, restoring `saved` could break an application that relies on a
 /// newer permission.
 fn covers_permissions(
-    restored: &AclTables,
-    saved: &AclRow,
     present: &AclTables,
     row: &AclRow,
+    restored: &AclTables,
+    saved: &AclRow,
 ) -> bool {
-    if may_write(restored, saved, Resource::Acl) {
+    if is_manager(restored, saved) {
         return true;
     }
+    // A `Deny` rule gives no permission, so the backup's token loses none by lacking it.
     let has_all_rules = rules(present, row)
         .filter(|rule| rule.access != Access::Deny)
         .all(|rule| rules(restored, saved).any(|saved_rule| saved_rule == rule));
@@ -334,38 +337,32 @@ fn covers_permissions(
 /// ACL tables of the backup. The policies and identities of its roles are attached to the token
 /// directly, since the backup's roles may differ.
 ///
-/// `saved` is the backup's version of the same token, if `usable_version` has found one. The
-/// operator may be restoring in order to undo a bad change to the token, so the token gets the
-/// permissions of `saved` back, in addition to its current ones.
-///
-/// That can also bring back a permission that was revoked on purpose. The operator has asked to
-/// roll back only this datacenter, so the permission must not spread to others. The token therefore
-/// gets the modify index of `saved`, so that replication does not see a new write.
-fn keep_token(
-    present: &AclTables,
-    row: &AclRow,
-    restored: &mut AclTables,
-    saved: Option<&AclRow>,
-    saved_at: Index,
-) {
-    let mut grants = carry_over_grants(present, row, restored, saved_at);
-    if let Some(saved) = saved {
-        grants.extend(saved.grants().iter().cloned());
+/// If the backup has a `usable_version` of the token, the token gets the permissions of that
+/// version back, in addition to its current ones.
+fn keep_token(present: &AclTables, row: &AclRow, restored: &mut AclTables, backup_index: Index) {
+    let usable = usable_version(present, row, restored).cloned();
+    let mut grants = carry_over_grants(present, row, restored, backup_index);
+    if let Some(usable) = &usable {
+        grants.extend(usable.grants().iter().cloned());
     }
     let unique_grants: SortedSet<Grant> = grants.into_iter().collect();
 
-    let mut kept = written_after(row, saved_at);
+    // The token's indexes start out as those of a new write. The two cases below override them.
+    let mut kept = written_after(row, backup_index);
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // Two tokens must not share a secret, so the kept token must replace a token in the backup that
-    // has its secret. Tokens are stored by accessor id, so it takes that token's id.
-    if let Some(same_secret) = same_token(restored, row) {
-        kept.id = same_secret.id.clone();
-        kept.create_index = same_secret.create_index;
+    // Two tokens must not share a secret, so the kept token must replace the backup's version,
+    // whether that is usable or not. Tokens are stored by accessor id, so it takes that one's id.
+    if let Some(saved) = same_token(restored, row) {
+        kept.id = saved.id.clone();
+        kept.create_index = saved.create_index;
     }
-    if let Some(saved) = saved {
-        kept.modify_index = saved.modify_index;
+    // The backup's permissions may include one that was revoked on purpose. The operator is rolling
+    // back only this datacenter, so keep the backup's modify index. Replication then sees no new
+    // write, and does not spread the permission to other datacenters.
+    if let Some(usable) = &usable {
+        kept.modify_index = usable.modify_index;
     }
     restored.put(Arc::new(kept));
 }
@@ -376,7 +373,7 @@ fn carry_over_grants(
     present: &AclTables,
     row: &AclRow,
     restored: &mut AclTables,
-    saved_at: Index,
+    backup_index: Index,
 ) -> Vec<Grant> {
     let mut grants = Vec::new();
     for grant in present.all_grants(row) {
@@ -388,7 +385,7 @@ fn carry_over_grants(
                 let Some(policy) = present.linked(grant) else {
                     continue;
                 };
-                let id = keep_policy(restored, written_after(policy, saved_at));
+                let id = keep_policy(restored, written_after(policy, backup_index));
                 grants.push(Grant::Link {
                     kind: AclKind::Policy,
                     id,
@@ -405,11 +402,11 @@ fn carry_over_grants(
     grants
 }
 
-/// Returns a copy of a token or policy with its indexes raised above `saved_at`, the index at which
-/// the backup was saved, so that replication treats it as a new write. Its own indexes can be lower
-/// if the backup comes from another cluster.
-fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
-    let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
+/// Returns a copy of a token or policy with its indexes raised above `backup_index`, the index at
+/// which the backup was saved, so that replication treats it as a new write. Its own indexes can be
+/// lower if the backup comes from another cluster.
+fn written_after(row: &AclRow, backup_index: Index) -> AclRow {
+    let after = |index: Index| index.max(Index(backup_index.0.saturating_add(1)));
     let create_index = after(row.create_index);
     let modify_index = after(row.modify_index);
     AclRow {

@@ -4,9 +4,10 @@
 //!
 //! `hear` screens messages, `receive` checks and stores a `Hello`, and `tick` acts on those stored.
 //!
-//! A server is recorded twice: by its Raft id in `Members`, and as a row (`ServerRow`) in the
-//! replicated state (the `View`). A "process" is the random id of one run of a server. It tells a
-//! restarted server from a second one that runs on a copy of the same data directory.
+//! A server is recorded by its Raft id in `Members`, and as a `ServerRow` in the replicated state.
+//! A "process" is the random id of one run of a server. It tells a restarted server from a second
+//! one on a copy of the same data directory. A server is *running* if any message came from it
+//! lately, and *responsive* if it has lately answered the leader.
 
 use std::time::Duration;
 
@@ -98,11 +99,10 @@ pub(crate) fn receive(
     };
     let id = hello.server.raft_id;
     let has_leader = replica.log.consensus.leader() != NO_LEADER;
-    // `hello` may come directly from the server that it describes, or another server may have
-    // passed it on.
     let is_direct = from == id;
     let now = replica.clock.now();
     if id == own_hello.server.raft_id {
+        // A different process that sends under this server's Raft id runs on a copy of its data.
         let address = own_hello.server.address.clone();
         if is_direct && hello.process != own_hello.process {
             foreign_servers::compare_copies(own_hello, &hello)?;
@@ -136,22 +136,26 @@ pub(crate) fn receive(
         }
         Comparison::Outdated(fatal) => return Err(fatal),
     }
+    match refusal_from_state(replica, &hello, is_direct) {
+        Some(refusal) => refuse_other(replica, &hello, refusal, effects),
+        None => accept_and_pass_on(replica, hello, is_direct, now),
+    }
+    Ok(())
+}
+
+/// Returns the reason, if any, why the replicated state rules out the server that `hello`
+/// describes. `is_direct` is true if that server sent the `Hello` itself.
+fn refusal_from_state(replica: &ReplicaState, hello: &Hello, is_direct: bool) -> Option<Refusal> {
+    let id = hello.server.raft_id;
     if is_removed(replica, id) {
-        refuse_other(replica, &hello, Refusal::Removed, effects);
-        return Ok(());
+        return Some(Refusal::Removed);
     }
     let stored_row = replica.log.view().server(id);
     let has_old_data = stored_row.is_some_and(|row| hello.server.boot_count < row.boot_count);
     // A server that reports fewer starts (`boot_count`) than the cluster has recorded runs on an
     // old copy of its data. Refuse it only if it sent the `Hello` itself. A `Hello` that another
     // server has forwarded may simply date from before the latest restart.
-    if is_direct && has_old_data {
-        refuse_other(replica, &hello, Refusal::OldData, effects);
-        return Ok(());
-    }
-
-    accept_and_pass_on(replica, hello, is_direct, now);
-    Ok(())
+    (is_direct && has_old_data).then_some(Refusal::OldData)
 }
 
 /// Stores the `Hello` of a server that has not been refused. It is needed later to connect to that
@@ -212,7 +216,8 @@ pub(crate) fn refused(
     refusal: Refusal,
     effects: &mut Vec<Effect>,
 ) -> Result<(), Fatal> {
-    if process != replica.requests.forwarding.process() {
+    let own_process = replica.requests.forwarding.process();
+    if process != own_process {
         return Ok(());
     }
     if refusal == Refusal::OldData {
@@ -234,9 +239,6 @@ pub(crate) fn refused(
 /// Resolves the cases in which a known Raft id is being used from a second address. If the first
 /// address has gone silent, the server has moved, and the new address is accepted. If both stay
 /// active, the second server runs on a copy of the data directory, and is refused.
-///
-/// Also sends each recently refused server its `Refuse` message again, in case the message was
-/// lost.
 fn resolve_duplicate_processes(
     replica: &mut ReplicaState,
     now: Duration,
@@ -260,6 +262,10 @@ fn resolve_duplicate_processes(
             }
         }
     }
+}
+
+/// Sends each recently refused server its `Refuse` message again, in case the message was lost.
+fn resend_refusals(replica: &mut ReplicaState, now: Duration) {
     for (to, body) in replica.membership.refused.refusals(now) {
         replica.outbox.send(to, body);
     }
@@ -277,6 +283,7 @@ pub(crate) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     let view = replica.log.view().clone();
     let members = replica.log.members().clone();
     resolve_duplicate_processes(replica, now, effects);
+    resend_refusals(replica, now);
 
     let has_leader = replica.log.consensus.leader() != NO_LEADER;
     announce_hello(replica, &view, &members, has_leader, now, effects);
@@ -444,11 +451,13 @@ fn whole_ms(time: Duration) -> u64 {
 pub(crate) fn begin_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let members = replica.log.members().clone();
     change_members(replica, &members, replica.clock.now(), effects);
+    // A new cluster may have to refuse ordinary writes, for example until it has Consul's data.
     cluster::stand_by_if_new(replica);
     if let Some(registration) = replica.config.own.clone() {
         let (leader, context) = replica.leader_context();
         leader.register(context, &registration);
     }
+    // Reads and clients' writes wait for this log index, so that they see the writes above.
     replica.leadership.tasks.state.registered_through = replica.log.consensus.last_index();
 }
 
@@ -462,14 +471,14 @@ fn change_members(
 ) {
     let view = replica.log.view().clone();
     let mut rows_to_write = changed_rows(replica, members, &view);
-    let mut refused = Vec::new();
+    let mut newcomers_to_refuse = Vec::new();
     if !replica.log.consensus.is_changing_members() {
         rows_to_write.extend(propose_member_changes(
             replica,
             members,
             &view,
             now,
-            &mut refused,
+            &mut newcomers_to_refuse,
         ));
     }
 
@@ -485,24 +494,25 @@ fn change_members(
         let responsive = ids
             .filter(|id| autopilot::is_responsive(replica, *id, now))
             .collect_set();
+        // Only responsive members count when deciding whether a majority remains without a server.
         replica.leadership.tasks.state.running = responsive;
         commands.append(&mut autopilot::commands(replica));
     }
     let (leader, context) = replica.leader_context();
     leader.propose_own(context, commands);
-    for (hello, refusal) in refused {
+    for (hello, refusal) in newcomers_to_refuse {
         refuse_other(replica, &hello, refusal, effects);
     }
 }
 
 /// Proposes the changes of the Raft members that are due, together in one log entry. Returns the
-/// rows of the servers that it adds, and appends the servers that may not join to `refused`.
+/// rows of the servers that it adds, and appends those that may not join to `newcomers_to_refuse`.
 fn propose_member_changes(
     replica: &mut ReplicaState,
     members: &Members,
     view: &View,
     now: Duration,
-    refused: &mut Vec<(Hello, Refusal)>,
+    newcomers_to_refuse: &mut Vec<(Hello, Refusal)>,
 ) -> Vec<ServerRow> {
     let mut changes = autopilot::promotions(replica, members, now);
     let mut added = Vec::new();
@@ -510,7 +520,7 @@ fn propose_member_changes(
     for hello in replica.membership.newcomers(members) {
         match judge_newcomer(replica, members, view, hello, level, now) {
             JoinVerdict::Ignore => {}
-            JoinVerdict::Refuse(refusal) => refused.push((hello.clone(), refusal)),
+            JoinVerdict::Refuse(refusal) => newcomers_to_refuse.push((hello.clone(), refusal)),
             JoinVerdict::Add { replaced } => {
                 for member in replaced {
                     changes.push((member.raft_id, MemberChange::Remove));
@@ -597,8 +607,9 @@ fn judge_newcomer<'a>(
     }
 }
 
-/// Returns the server rows that need updating, because a member's `Hello` message describes it
-/// differently than the replicated state does.
+/// Returns the server rows that need writing. Either a member's `Hello` message describes it
+/// differently than the replicated state does, or the state still lists a member that has come back
+/// as having left.
 fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
     let mut rows: Vec<ServerRow> = Vec::new();
     if let Some(hello) = replica.membership.hello()
@@ -608,8 +619,8 @@ fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<S
     }
     for hello in replica.membership.introduced() {
         let row = &hello.server;
-        let needs_update =
-            view.server(row.raft_id) != Some(row) || view.left_server(row.raft_id).is_some();
+        let is_listed_as_left = view.left_server(row.raft_id).is_some();
+        let needs_update = view.server(row.raft_id) != Some(row) || is_listed_as_left;
         if members.contains(row.raft_id) && needs_update && may_join(view, hello) {
             rows.push(row.clone());
         }
@@ -649,9 +660,9 @@ fn report_failures(
             }
         }
 
-        let is_alive = autopilot::is_responsive(replica, row.raft_id, now);
+        let is_responsive = autopilot::is_responsive(replica, row.raft_id, now);
         let failed = &mut replica.leadership.health.failed;
-        if is_alive {
+        if is_responsive {
             let had_failed = failed.remove(&row.raft_id);
             if had_failed {
                 effects.push(Effect::Notice(Notice::Returned(Box::new(row.clone()))));
@@ -668,10 +679,10 @@ fn report_failures(
 /// Returns a member that has left and can be removed without losing the majority. The leader never
 /// picks itself: it first hands over its leadership.
 fn leaving_member(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
-    let running = &replica.leadership.tasks.state.running;
+    let responsive = &replica.leadership.tasks.state.running;
     let ids = members.voters.iter().chain(&members.learners).copied();
     ids.filter(|id| has_left(replica, *id, now) && *id != replica.config.id)
-        .find(|id| leave::works_without(members, running, *id).is_ok())
+        .find(|id| leave::works_without(members, responsive, *id).is_ok())
 }
 
 /// True if the server with this Raft id has left the cluster, and has not come back since.

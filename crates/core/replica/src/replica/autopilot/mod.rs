@@ -1,13 +1,13 @@
 //! Autopilot: the leader watches the health of the members, gives new ones their vote, and removes
-//! those that are gone. It also raises the level once every member supports a higher one. The
-//! submodule `members` handles the changes of the Raft members.
+//! those that are dead. It also raises the *level*, the newest data format that the cluster may
+//! write, once every member supports a higher one. The submodule `members` calls these functions.
 //!
-//! The *level* is the newest data format that the cluster may write. A *learner* is a member that
-//! receives the log but does not vote yet. A server describes itself in the message `Hello`.
+//! A *learner* is a member that receives the log but does not vote yet. A member is:
 //!
-//! A member is *running* if any message came lately, *responsive* if it lately answered the leader,
-//! and *gone* if it has not answered for `REMOVE_AFTER`. The autopilot settings and the feature
-//! gates are stored in the state. A new cluster takes both from its first leader's configuration.
+//! - *running* if any message came from it in the last few seconds;
+//! - *responsive* if it has answered the leader in the last few seconds;
+//! - *healthy* if it is responsive, meets the autopilot settings, and has a good disk;
+//! - *dead* if it has not answered for `REMOVE_AFTER`.
 
 pub(super) mod members;
 
@@ -24,17 +24,17 @@ use super::state::ReplicaState;
 use crate::consensus::members::{MemberChange, Members};
 use crate::consensus::message::RaftMessage;
 use crate::disk_health::DiskHealth;
-use crate::known_servers::GONE_AFTER;
+use crate::known_servers::GONE_AFTER as UNRESPONSIVE_AFTER;
 use crate::leader::Leader;
 
 /// How often the leader checks whether a member has become unhealthy. A single late message makes a
 /// member look unhealthy for a moment, and recording that could delay the member's promotion to
 /// voter. Checking only this often lets most such moments pass.
 const HEALTH_EVERY: Duration = Duration::from_secs(1);
-/// A server that is silent for this time is removed, if another one has replaced it.
+/// A member that has not answered the leader for this long counts as dead, and may be removed.
 const REMOVE_AFTER: Duration = Duration::from_secs(60);
 /// Autopilot does not remove a voter if fewer than this number, or fewer than `bootstrap_expect`,
-/// would be left running. The setting `min_quorum` overrides both limits.
+/// would be left alive. The setting `min_quorum` overrides both limits.
 const VOTERS_MIN: usize = 3;
 /// The value of the setting `min_quorum` if the operator has not set it.
 const MIN_QUORUM_UNSET: usize = 0;
@@ -43,6 +43,7 @@ const LEFT_KEPT_MS: u64 = 72 * 3_600_000;
 /// The check-and-set index with which a write takes effect only if there is no value yet.
 const ONLY_IF_UNSET: Option<Index> = Some(Index(0));
 
+/// The autopilot settings in the replicated state, or the configured ones until it has any.
 fn settings(replica: &ReplicaState) -> AutopilotSettings {
     replica
         .log
@@ -61,14 +62,17 @@ pub(super) fn is_running(replica: &ReplicaState, id: u64, now: Duration) -> bool
 /// counts only responses to its own messages, because a member behind a firewall may still be able
 /// to send although it receives no entries.
 pub(super) fn is_responsive(replica: &ReplicaState, id: u64, now: Duration) -> bool {
-    id == replica.config.id || contact_at(replica, id).is_some_and(|at| now < at + GONE_AFTER)
+    id == replica.config.id
+        || contact_at(replica, id).is_some_and(|at| now < at + UNRESPONSIVE_AFTER)
 }
 
 /// The time at which a member last responded to this leader. On a server that does not lead, it is
 /// the time of the member's last message of any kind.
 pub(super) fn contact_at(replica: &ReplicaState, id: u64) -> Option<Duration> {
     match replica.leadership.health.answered_at.get(&id) {
+        // The leader watches this member. The time is `None` if no message has come from it at all.
         Some(answered_at) => *answered_at,
+        // This server is not the leader, or does not watch the server `id` as a member.
         None => replica.membership.heard_at(id),
     }
 }
@@ -179,8 +183,8 @@ pub(super) fn promotions(
     promotions
 }
 
-/// Returns a dead member that autopilot may remove. The member must have been gone for a long time,
-/// and the cluster must still have the required number of voters without it.
+/// Returns a dead member that autopilot may remove. A voter is returned only if enough voters
+/// remain that are not dead.
 pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
     let settings = settings(replica);
     let bootstrap_expect = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
@@ -195,28 +199,24 @@ pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Durati
         return None;
     }
 
-    let mut gone_voters = members
-        .voters
-        .iter()
-        .filter(|id| is_gone(replica, **id, now));
-    if let Some(voter) = gone_voters.next() {
-        let gone_count = 1 + gone_voters.count();
-        let running_count = members.voters.len() - gone_count;
-        if running_count >= voters_min {
-            return Some(*voter);
-        }
+    let voters = || members.voters.iter().copied();
+    let living_voter_count = voters().filter(|id| !is_dead(replica, *id, now)).count();
+    if living_voter_count >= voters_min
+        && let Some(voter) = voters().find(|id| is_dead(replica, *id, now))
+    {
+        return Some(voter);
     }
-    // Remove an unresponsive learner only if it has also stopped sending messages of any kind. If
+    // Remove a dead learner only if it has also stopped sending messages of any kind. If
     // it still sent `Hello` messages to ask to join, it would be added again at once.
     members
         .learners
         .iter()
         .copied()
-        .find(|id| is_gone(replica, *id, now) && is_long_ago(replica.membership.heard_at(*id), now))
+        .find(|id| is_dead(replica, *id, now) && is_long_ago(replica.membership.heard_at(*id), now))
 }
 
 /// True if another member has not responded for `REMOVE_AFTER`.
-fn is_gone(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+fn is_dead(replica: &ReplicaState, id: u64, now: Duration) -> bool {
     id != replica.config.id && is_long_ago(contact_at(replica, id), now)
 }
 
@@ -233,13 +233,16 @@ fn is_long_ago(contact_at: Option<Duration>, now: Duration) -> bool {
 /// servers. In a new cluster, the upgrade then precedes all writes of clients in the log, so even
 /// the first write can use the new format.
 pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
+    // Raft accepts entries from the elected server, unless it is handing over its leadership.
     if level(replica) >= LEVEL_MAX || !replica.log.consensus.accepts_entries() {
         return;
     }
-    // Do not enable a newer data format while a new cluster still waits for an expected server,
-    // which may be unable to read it. A leader accepts writes only after all of them have joined.
-    let accepts_writes = replica.role.is_leader;
-    let knows_all_servers = accepts_writes || completes_expected_servers(replica, members, added);
+    // The elected server of a new cluster sets `role.is_leader` only once all expected servers have
+    // joined. Do not enable a newer data format while one is missing, as it may be unable to read
+    // that format.
+    let has_begun_leading = replica.role.is_leader;
+    let knows_all_servers =
+        has_begun_leading || completes_expected_servers(replica, members, added);
     let Some(common) = common_level(replica, members, added) else {
         return;
     };
@@ -249,7 +252,7 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
 
     // Record the new data format without waiting for its command to be applied. Further writes may
     // use it at once, because they come after that command in the log.
-    if accepts_writes {
+    if has_begun_leading {
         replica.leadership.tasks.state.level = common;
     }
     let (leader, context) = replica.leader_context();

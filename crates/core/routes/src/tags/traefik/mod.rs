@@ -1,11 +1,11 @@
 //! Reads Traefik's tags, such as `traefik.http.routers.web.rule=Host(...)`, in the syntax of
-//! Traefik 2 and 3. A bad tag closes only its own route, which then answers 503. The routing table
-//! decides later whether the whole instance is left out.
+//! Traefik 2 and 3. A bad tag closes only its own route, which then answers 503. A warning with
+//! `Effect::Served` leaves its route working. The routing table decides later whether the whole
+//! instance is left out.
 //!
 //! Reading an option removes it from its `Options`, so whatever remains at the end is unknown. A
-//! *stray* is a tag in a misspelled section. It may have been meant to protect a router, so each
-//! router that it may refer to answers 503. A warning with `Effect::Served` leaves its route
-//! working.
+//! *stray* is an unknown tag that may have been meant to protect a router, so each router that it
+//! may refer to answers 503. `Section::strays` says which tags count.
 //!
 //! Source: Traefik 2.11 and 3.7, "Consul Catalog"; the recordings in `testdata/tags`.
 
@@ -39,8 +39,11 @@ struct Section<'a> {
     routers: SortedMap<String, Options<'a>>,
     middlewares: SortedMap<String, Options<'a>>,
     services: SortedMap<String, Options<'a>>,
-    /// The tags in a misspelled section, such as `http.router.NAME.rule`. Each entry is the `NAME`
-    /// in the tag, and the problem to report.
+    /// The misspelled tags, each as the router name in the tag and the problem to report. There are
+    /// two kinds:
+    ///
+    /// - Any tag with an unknown word after the protocol, such as `http.router.NAME.rule`.
+    /// - A `middlewares` tag outside both protocols, such as `https.routers.NAME.middlewares`.
     strays: Vec<(String, Problem)>,
 }
 
@@ -54,26 +57,41 @@ struct Instance {
 /// Adds the routes, middlewares and services that the tags of one instance define to `declared`.
 pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarations) {
     let mut options = Options::of_tags(reader, tags);
-    let instance = match Instance::read(reader, &mut options) {
-        Ok(Some(instance)) => instance,
-        Ok(None) => return,
-        Err(problem) => return reader.warn(NO_SUBJECT, problem, Effect::Dropped),
-    };
+    match Instance::read_if_enabled(reader, &mut options) {
+        Ok(Some(instance)) => read_enabled(reader, tags, &instance, options, declared),
+        Ok(None) => {}
+        Err(problem) => reader.warn(NO_SUBJECT, problem, Effect::Dropped),
+    }
+}
+
+/// Reads the tags of an instance that asks for routes. `options` are those of its `tags` that are
+/// not instance-wide.
+///
+/// The instance is served over HTTP unless it has only TCP or UDP tags. It then gets an implicit
+/// router and an implicit service, each unless its tags define one.
+fn read_enabled(
+    reader: &Reader<'_>,
+    tags: &[String],
+    instance: &Instance,
+    mut options: Options<'_>,
+    declared: &mut Declarations,
+) {
     let mut http = Section::read(Protocol::Http, options.take_below("http"));
     let mut tcp = Section::read(Protocol::Tcp, options.take_below("tcp"));
     typos::check_prefixes(reader, tags);
     typos::check_routers(reader, &http.routers);
     let udp = options.take_below("udp");
     if !udp.is_empty() {
+        let section_key = udp.name("");
         reader.warn(
             NO_SUBJECT,
-            Problem::Unsupported(udp.name("")),
+            Problem::Unsupported(section_key),
             Effect::Dropped,
         );
     }
 
     let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
-    let is_tcp_or_udp_only = http.is_empty() && has_tcp_or_udp;
+    let serves_http = !http.is_empty() || !has_tcp_or_udp;
     // Tags for Traefik 1 define frontends instead of routers, and are not supported. They may
     // restrict access, so the instance gets no implicit router. The hosts or paths in its frontend
     // rule answer 503 instead.
@@ -86,7 +104,7 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
             declared.routes.push(route);
         }
     } else {
-        if !is_tcp_or_udp_only && http.routers.is_empty() {
+        if serves_http && http.routers.is_empty() {
             http.add_implicit_router(reader, &instance.default_name);
         }
         handle_unknown_tags(reader, &mut options, &mut http, &mut tcp);
@@ -94,11 +112,11 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
 
     // Even without an HTTP router, the tags may define Traefik middlewares and services, which the
     // routers of other instances can refer to.
-    if !is_tcp_or_udp_only {
-        http.declare(reader, &instance, declared);
+    if serves_http {
+        http.declare(reader, instance, declared);
     }
     if !tcp.is_empty() {
-        tcp.declare(reader, &instance, declared);
+        tcp.declare(reader, instance, declared);
     }
 }
 
@@ -114,21 +132,23 @@ fn handle_unknown_tags(
     // add authentication. Record it in `strays`, so that the routers that it may refer to answer
     // 503.
     let strays = options.take_unknown("middlewares");
+    // Leave an empty TCP section empty, or it would be declared and get an implicit service.
     if !tcp.is_empty() {
         tcp.strays.extend(strays.iter().cloned());
     }
     http.strays.extend(strays);
-    for (name, problem) in options.take_unknown("rule") {
+    // The router name of an unknown tag is the word before its last, such as `web` in `web.rule`.
+    for (router_name, problem) in options.take_unknown("rule") {
         // A `rule` tag in a misspelled section creates no route, so warn that the route is missing.
         // The tag `frontend.rule` gets a milder warning, because it is Traefik 1's syntax and is
         // usually a leftover rather than a typo.
-        let is_leftover = name.eq_ignore_ascii_case("frontend");
+        let is_leftover = router_name.eq_ignore_ascii_case("frontend");
         let effect = if is_leftover {
             Effect::Served
         } else {
             Effect::Dropped
         };
-        reader.warn(&name, problem, effect);
+        reader.warn(&router_name, problem, effect);
     }
     for problem in options.problems() {
         reader.warn(NO_SUBJECT, problem, Effect::Served);
@@ -137,7 +157,10 @@ fn handle_unknown_tags(
 
 impl Instance {
     /// Reads the instance-wide options. Returns `None` if the instance does not ask for routes.
-    fn read(reader: &Reader<'_>, options: &mut Options<'_>) -> Result<Option<Instance>, Problem> {
+    fn read_if_enabled(
+        reader: &Reader<'_>,
+        options: &mut Options<'_>,
+    ) -> Result<Option<Instance>, Problem> {
         match options.optional_flag("enable")? {
             Some(true) => {}
             Some(false) => return Ok(None),
@@ -295,7 +318,7 @@ fn declare_services(
     names
 }
 
-/// Decides whether a misspelled `middlewares` tag may have been meant to protect `router`, which
+/// Decides whether a misspelled tag may have been meant to protect `router`, which
 /// must then answer 503 rather than run unprotected.
 ///
 /// `stray_name` is the router name in the misspelled tag, such as `web` in

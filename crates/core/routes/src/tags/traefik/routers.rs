@@ -1,11 +1,11 @@
-//! Reads Traefik's routers for HTTP and TCP. `read` reads one router, first what it matches and
-//! then where it leads. `routes` then turns all routers of an instance into routes.
+//! Reads Traefik's routers for HTTP and TCP. `read` reads one router, first what it matches
+//! (`read_matching`) and then where it leads (`complete`). `routes` then turns all routers of an
+//! instance into routes.
 //!
 //! A router with an invalid option usually still becomes a route, but a *closed* one, which answers
-//! 503. That keeps its requests from falling through to a less protected route. A problem in what
-//! the router matches adds a `Part::Closed` to the route's `parts`, which requests pass on their
-//! way to the target. A later problem replaces the target with `Action::Closed`. The first problem
-//! is the one reported.
+//! 503. That keeps its requests from falling through to a less protected route. `read_matching`
+//! closes a route by adding a `Part::Closed`, and a failure of `complete` by setting its target to
+//! `Action::Closed`. Both have the same effect, and the first problem is the one reported.
 
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
@@ -20,20 +20,25 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid, shortened};
 
+/// A route whose list of listeners is empty applies to all of them.
+const ALL_LISTENERS: Vec<String> = Vec::new();
+
 /// A Traefik router that has been read, with the route that it declares.
 pub(super) struct Router {
     pub route: DeclaredRoute,
-    /// Set if the router has middlewares, but Tribune cannot evaluate any matcher that narrows its
-    /// requests down. The middlewares may restrict access, so the router is not dropped. It answers
-    /// 503, so that requests cannot bypass them through the instance's other routers.
-    unevaluable_rule: Option<Problem>,
+    /// Set if the rule is *unbounded*: it seems to match every request, because Tribune cannot
+    /// evaluate the matchers that narrow it down. The value is the problem with the first of them.
+    ///
+    /// Such a router is kept only if it has middlewares, which may restrict access. It answers 503,
+    /// so that requests cannot bypass them through the instance's other routers.
+    unbounded_rule: Option<Problem>,
 }
 
 /// Reads one Traefik router. `instance_services` are the Traefik services of the same instance and
 /// protocol.
 ///
 /// Warns and returns `None` if it is unclear which requests the router is for, for example because
-/// its rule is invalid. For the one exception, see `Router::unevaluable_rule`.
+/// its rule is invalid. For the one exception, see `Router::unbounded_rule`.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
@@ -56,42 +61,53 @@ pub(super) fn read(
 }
 
 /// Converts the Traefik routers of one service instance to routes.
-///
-/// A router whose rule Tribune cannot evaluate gets a route that matches all requests of the
-/// instance's other routers, and answers 503 wherever it outranks them. Several such routes for one
-/// transport (such as HTTPS or TCP) would match the same requests. So only the one with the highest
-/// priority is kept, and the others are dropped with a warning.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
-    let mut unevaluable: Vec<_> = routers
-        .extract_if(.., |router| router.unevaluable_rule.is_some())
+    let unbounded: Vec<_> = routers
+        .extract_if(.., |router| router.unbounded_rule.is_some())
         .collect();
-    unevaluable.order_by_key(|router| router.route.priority);
     let mut routes: Vec<_> = routers.into_iter().map(|router| router.route).collect();
-    let mut closed_by_transport = SortedMap::<Transport, DeclaredRoute>::new();
-    for router in unevaluable {
+    let guards = guard_routes(reader, unbounded, &routes);
+    routes.extend(guards.into_values());
+    routes
+}
+
+/// Turns the routers with an unbounded rule into *guards*. A guard is a closed route that matches
+/// what any of the instance's `other_routes` matches, and answers 503 wherever it outranks them.
+///
+/// Several guards for one transport (such as HTTPS or TCP) would match the same requests, so only
+/// the one with the highest priority is kept. Without other routes there is nothing to guard. The
+/// routers that yield no guard are dropped with a warning.
+fn guard_routes(
+    reader: &Reader<'_>,
+    mut unbounded: Vec<Router>,
+    other_routes: &[DeclaredRoute],
+) -> SortedMap<Transport, DeclaredRoute> {
+    // The smallest `Priority` wins, so this puts the router with the highest priority first.
+    unbounded.order_by_key(|router| router.route.priority);
+    let mut guards = SortedMap::<Transport, DeclaredRoute>::new();
+    for router in unbounded {
         let mut route = router.route;
-        let is_first_of_transport = !closed_by_transport.contains_key(&route.transport);
-        if is_first_of_transport && !routes.is_empty() {
-            route.condition = Condition::any(routes.iter().map(|other| other.condition.clone()));
-            closed_by_transport.insert(route.transport, route);
+        let is_first_of_transport = !guards.contains_key(&route.transport);
+        if is_first_of_transport && !other_routes.is_empty() {
+            let conditions = other_routes.iter().map(|other| other.condition.clone());
+            route.condition = Condition::any(conditions);
+            guards.insert(route.transport, route);
             continue;
         }
 
-        // `route` is dropped, so the route that is kept for its transport must cover its listeners
-        // too. An empty list means all listeners.
-        if let Some(kept) = closed_by_transport.get_mut(&route.transport)
-            && kept.listeners != route.listeners
+        // `route` is dropped, so the guard for its transport must cover its listeners too.
+        if let Some(guard) = guards.get_mut(&route.transport)
+            && guard.listeners != route.listeners
         {
-            kept.listeners.clear();
+            guard.listeners = ALL_LISTENERS;
         }
         if let Origin::Traefik { router: name, .. } = &route.origin
-            && let Some(problem) = router.unevaluable_rule
+            && let Some(problem) = router.unbounded_rule
         {
             reader.warn(name, problem, Effect::Dropped);
         }
     }
-    routes.extend(closed_by_transport.into_values());
-    routes
+    guards
 }
 
 /// Returns the rule for an HTTP router whose tags give none, by filling the service's name into the
@@ -142,18 +158,19 @@ fn read_matching(
         untested: None,
     };
     let condition = translator.translate(&rule)?;
-    let mut unevaluable_rule = None;
-    // The rule contains a matcher that Tribune cannot evaluate, so `condition` may match too many
+    let mut unbounded_rule = None;
+    // A matcher that Tribune cannot evaluate is assumed to match, so `condition` may match too many
     // requests. Such a route must not forward any of them.
     if let Some(problem) = translator.untested {
+        let matches_everything = condition == Condition::ALWAYS;
         // A closed route that matches everything would block the requests of every service, so drop
-        // the router. A router with middlewares must be kept, because they may restrict access.
-        // `routes` later narrows it to the requests of this instance.
-        if condition == Condition::ALWAYS {
-            if !options.has("middlewares") {
-                return Err(problem);
-            }
-            unevaluable_rule = Some(problem.clone());
+        // the router, unless it has middlewares that may restrict access.
+        if matches_everything && !options.has("middlewares") {
+            return Err(problem);
+        }
+        if matches_everything {
+            // `routes` later narrows the route to the requests of this instance.
+            unbounded_rule = Some(problem.clone());
         }
         parts.push(Part::Closed(problem));
     }
@@ -163,7 +180,7 @@ fn read_matching(
 
     let explicit_priority = value_or_close(options.number("priority"), &mut parts);
     let is_tcp_catch_all =
-        protocol == Protocol::Tcp && condition == Condition::ALWAYS && unevaluable_rule.is_none();
+        protocol == Protocol::Tcp && condition == Condition::ALWAYS && unbounded_rule.is_none();
     let priority = match explicit_priority {
         // As in Traefik, a priority of 0 means that none is set.
         Some(0) | None => default_priority(&rule, is_tcp_catch_all),
@@ -199,7 +216,7 @@ fn read_matching(
     };
     Ok(Router {
         route,
-        unevaluable_rule,
+        unbounded_rule,
     })
 }
 
