@@ -65,20 +65,31 @@ struct Queue {
     added: u64,
     /// The number of lines that did not fit into the queue, and whose loss is not logged yet.
     dropped: u64,
-    /// True if the last attempt to write audit lines, or to reserve disk space for them, failed or
-    /// timed out. If the audit log file is enforced, the agent then refuses new requests.
-    is_failing: bool,
-    /// True if nothing can be written to the audit log file at all, so that responses stop waiting
-    /// for their lines. This implies `is_failing`. If writes work and only the reservation of disk
-    /// space fails, this is false.
-    is_stuck: bool,
+    /// What is wrong with the file, if anything. Each write attempt of the sink's thread replaces
+    /// this, so a successful one also clears a fault that a waiting response has recorded.
+    fault: Option<Fault>,
+}
+
+/// A problem with an audit log file. While an enforced file has one, new requests are refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// Lines can still be written, but no disk space could be reserved for further ones.
+    NoReservation,
+    /// Writing has failed or timed out, so responses stop waiting for their audit lines.
+    Stuck,
+}
+
+impl Queue {
+    fn is_stuck(&self) -> bool {
+        self.fault == Some(Fault::Stuck)
+    }
 }
 
 /// The result of `write_queued`: the open audit log file, and whether it has room for further
 /// lines.
 struct WrittenFile {
     file: LogFile,
-    /// True if the attempt to reserve disk space beyond the end of the file succeeded.
+    /// True if disk space could be reserved before the queued lines were written.
     is_reserved: bool,
 }
 
@@ -96,8 +107,10 @@ impl AuditLog {
             });
             let failed =
                 |error| format!("cannot open the audit log {:?}: {error}", sink.config.path);
-            let mut file = Some(sink.open().map_err(failed)?);
-            sink.write(&mut file);
+            let opened = sink.open().map_err(failed)?;
+            // Nothing is queued yet. This reserves disk space, so that `refuses` knows of a full
+            // disk before the first request.
+            let file = sink.write_and_report(Some(opened));
             sinks.push(sink.clone());
             spawn_thread("audit", move || sink.run(file))?;
         }
@@ -120,7 +133,7 @@ impl AuditLog {
             .filter(|sink| sink.config.is_enforced)
             .any(|sink| {
                 let queue = sink.queue();
-                queue.is_failing || queue.bytes > BACKLOG_BYTES_MAX
+                queue.fault.is_some() || queue.bytes > BACKLOG_BYTES_MAX
             })
     }
 
@@ -176,7 +189,7 @@ impl Sink {
     async fn await_written(&self) {
         let added = {
             let queue = self.queue();
-            if queue.is_stuck {
+            if queue.is_stuck() {
                 return;
             }
             queue.added
@@ -186,7 +199,8 @@ impl Sink {
         let all_written = lines_written.wait_for(|count| *count >= added);
         let has_timed_out = timeout(WRITE_TIME_MAX, all_written).await.is_err();
         if has_timed_out {
-            self.report_stuck(io::Error::other("the disk does not answer"));
+            let error = io::Error::other("the disk does not answer");
+            self.report_fault(Fault::Stuck, &error);
         }
     }
 
@@ -195,36 +209,38 @@ impl Sink {
     /// `RETRY_INTERVAL`, so that it does not spin.
     fn run(&self, mut file: Option<LogFile>) {
         loop {
-            let has_no_work = |queue: &mut Queue| queue.lines.is_empty() || queue.is_stuck;
+            let has_no_work = |queue: &mut Queue| queue.lines.is_empty() || queue.is_stuck();
             drop(
                 self.has_lines
                     .wait_timeout_while(self.queue(), RETRY_INTERVAL, has_no_work),
             );
-            self.write(&mut file);
+            file = self.write_and_report(file);
         }
     }
 
-    /// Writes the queued lines. A failure closes the file, so that the next attempt opens it again:
-    /// somebody may have deleted it to free disk space.
-    fn write(&self, file: &mut Option<LogFile>) {
-        let mut written = match self.write_queued(file.take()) {
+    /// Writes the queued lines, and records whether the file has a fault.
+    ///
+    /// Returns the open file for the next attempt. After a fault it returns `None`, so that the
+    /// next attempt opens the file again: an operator may have deleted it to free disk space.
+    fn write_and_report(&self, open_file: Option<LogFile>) -> Option<LogFile> {
+        let WrittenFile {
+            mut file,
+            is_reserved,
+        } = match self.write_queued(open_file) {
             Ok(written) => written,
-            Err(error) => return self.report_stuck(error),
+            Err(error) => {
+                self.report_fault(Fault::Stuck, &error);
+                return None;
+            }
         };
-        // If no disk space could be reserved, try once more. The failure may have concerned an old
-        // file, which has since been replaced because it was deleted or rotated.
-        let reserved = if written.is_reserved {
-            Ok(())
-        } else {
-            written.file.reserve(RESERVED_BYTES)
-        };
-        // Without reserved disk space, let the audit log file close, so that the next attempt opens
-        // it again. An operator may have deleted the old file by then, to free disk space.
-        if reserved.is_ok() {
-            *file = Some(written.file);
+        // If the reservation before the write has failed, try once more. `file` may be a different
+        // file by now, if the old one was deleted or rotated.
+        if !is_reserved && let Err(error) = file.reserve(RESERVED_BYTES) {
+            self.report_fault(Fault::NoReservation, &error);
+            return None;
         }
-        let is_stuck = false;
-        self.report(reserved, is_stuck);
+        self.report_success();
+        Some(file)
     }
 
     /// Opens the audit log file if necessary, tries to reserve disk space for future lines, and
@@ -260,36 +276,34 @@ impl Sink {
         })
     }
 
-    /// Marks this audit log file as unwritable, and logs `error` unless the file was already
-    /// failing. HTTP responses then stop waiting for their audit lines to be written.
-    fn report_stuck(&self, error: io::Error) {
-        let is_stuck = true;
-        self.report(Err(error), is_stuck);
+    /// Records a fault of the audit log file, and logs `error` unless the file already had one.
+    fn report_fault(&self, fault: Fault, error: &io::Error) {
+        let mut queue = self.queue();
+        let had_fault = queue.fault.replace(fault).is_some();
+        if had_fault {
+            return;
+        }
+        let path = self.config.path.display();
+        let effect = if self.config.is_enforced {
+            "are refused"
+        } else {
+            "may go unrecorded"
+        };
+        tracing::error!(
+            %path, %error,
+            "cannot write the audit log, so requests {effect}: check its disk"
+        );
     }
 
-    /// Records the result of a write, and logs when the sink starts failing and when it recovers.
-    fn report(&self, result: io::Result<()>, is_stuck: bool) {
+    /// Clears the audit log file's fault, and logs the recovery. A queue that has overflowed counts
+    /// as a recovery too, so that the operator learns how many lines were lost.
+    fn report_success(&self) {
         let mut queue = self.queue();
-        let path = self.config.path.display();
-        queue.is_stuck = is_stuck;
-        let was_failing = std::mem::replace(&mut queue.is_failing, result.is_err());
-        match result {
-            Err(error) if !was_failing => {
-                let effect = if self.config.is_enforced {
-                    "are refused"
-                } else {
-                    "may go unrecorded"
-                };
-                tracing::error!(
-                    %path, %error,
-                    "cannot write the audit log, so requests {effect}: check its disk"
-                );
-            }
-            Ok(()) if was_failing || queue.dropped > 0 => {
-                let lost_lines = std::mem::take(&mut queue.dropped);
-                tracing::warn!(%path, lost_lines, "the audit log is writable again");
-            }
-            _ => {}
+        let had_fault = queue.fault.take().is_some();
+        let lost_lines = std::mem::take(&mut queue.dropped);
+        if had_fault || lost_lines > 0 {
+            let path = self.config.path.display();
+            tracing::warn!(%path, lost_lines, "the audit log is writable again");
         }
     }
 }

@@ -148,6 +148,103 @@ async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     }
 }
 
+/// What one iteration of `follow_pool` knows about this server and its gossip pool.
+struct Situation {
+    candidate: Candidate,
+    census: PoolCensus,
+    other_servers: OtherServers,
+    /// True if this server has received another member's complete member list at some point.
+    is_list_complete: bool,
+    /// True if this server is configured to start in standby, and the cluster has no mode yet.
+    asks_for_standby: bool,
+}
+
+impl Situation {
+    /// Reads the current values of the three channels, and marks them as seen.
+    fn read(
+        pool: &LanPool,
+        datacenter: &str,
+        knows_pool: &mut watch::Receiver<bool>,
+        candidate_changes: &mut watch::Receiver<Candidate>,
+        members: &mut watch::Receiver<Members>,
+    ) -> Situation {
+        // Read `knows_pool` before the member list. In the other order, we could read a partial
+        // list, then see the flag set, and wrongly take that list for complete.
+        let is_list_complete = *knows_pool.borrow_and_update();
+        let mut candidate = *candidate_changes.borrow_and_update();
+        let (census, other_servers) = {
+            let members = members.borrow_and_update();
+            (
+                PoolCensus::of(&members, datacenter),
+                OtherServers::of(&members, datacenter, &pool.name),
+            )
+        };
+        let asks_for_standby = candidate.mode.is_none() && has_own_tag(pool, ASKS_FOR_STANDBY);
+        candidate.serves_consul_agents &= !asks_for_standby;
+        Situation {
+            candidate,
+            census,
+            other_servers,
+            is_list_complete,
+            asks_for_standby,
+        }
+    }
+
+    fn policy(&self) -> ServingPolicy {
+        ServingPolicy {
+            mode: self.candidate.mode,
+            consul_quorum: self.census.consul_quorum,
+        }
+    }
+
+    /// True while a new cluster's leader has yet to decide whether to wait for a migration.
+    fn is_undecided(&self) -> bool {
+        self.other_servers.is_undecided(self.candidate.mode)
+    }
+
+    /// Whether this server answers the calls that reach it from Consul's agents. They may call it
+    /// without an offer, if it has taken over the address of a Consul server. They are refused
+    /// while a migration may be ahead, or they could read an empty catalog and KV store.
+    fn answers_calls(&self) -> bool {
+        self.policy().answers_consul_agents() && !self.asks_for_standby && !self.is_undecided()
+    }
+
+    /// Whether this server should invite Consul's agents with the tag `role=consul`. Only one
+    /// Tribune cluster in a gossip pool may do so. `is_offered` says whether the tag is set now.
+    fn should_offer(&self, pool: &LanPool, is_offered: bool) -> bool {
+        // This server's gossip tags must contain its cluster id before it offers itself. Otherwise
+        // `OtherServers::of` could overlook another cluster that already serves Consul's agents.
+        let awaits_cluster_id = self.candidate.is_current && !is_offered && !has_cluster_tag(pool);
+        if awaits_cluster_id || yields_to_other_cluster(&self.other_servers) || self.is_undecided()
+        {
+            return false;
+        }
+        self.candidate.offers_itself(&self.census)
+    }
+
+    /// Whether this server must fetch a member list before it offers itself to Consul's agents.
+    /// While the cluster has no mode, that list is the only evidence of Consul's servers. Once it
+    /// has one, a list that was complete at some point is enough.
+    fn needs_fresh_list(&self) -> bool {
+        self.candidate.mode.is_none() || !self.is_list_complete
+    }
+
+    /// Returns how this server is serving Consul's agents, or `None` until it has caught up with
+    /// the leader.
+    fn serving_state(&self, is_offered: bool) -> Option<ServingState> {
+        self.candidate.is_current.then_some(ServingState {
+            policy: self.policy(),
+            is_offered,
+            has_consul_clients: !self.census.consul_clients.is_empty(),
+        })
+    }
+}
+
+/// True if another Tribune cluster in the gossip pool has won the right to serve Consul's agents.
+fn yields_to_other_cluster(others: &OtherServers) -> bool {
+    others.winner.is_some()
+}
+
 /// Sets or removes the gossip tag `role=consul`, which makes Consul's agents use this server.
 /// `Candidate::offers_itself` has the rules for that decision.
 ///
@@ -168,87 +265,58 @@ async fn follow_pool(
     let mut has_fresh_list = false;
     let mut exchange_attempts = 0;
     let mut logged_policy = ServingPolicy::default();
-    // If several Tribune clusters share the gossip pool, only the one with the highest priority may
-    // serve Consul's agents. `claim_tracker` maintains this cluster's priority.
+    // If several Tribune clusters share the gossip pool, only the one with the strongest claim may
+    // serve Consul's agents. `claim_tracker` keeps this cluster's claim up to date in the tags.
     let mut claim_tracker = has_own_tag(pool, SERVES_CONSUL).then(|| ClaimTracker::new(pool));
     loop {
         let began = Instant::now();
-        // Read `knows_pool` before the member list. In the other order, we could read a partial
-        // list, then see the flag set, and wrongly take that list for complete.
-        let is_list_complete = *knows_pool.borrow_and_update();
-        let mut candidate = *candidate_changes.borrow_and_update();
-        let (census, other_servers) = {
-            let members = members.borrow_and_update();
-            (
-                PoolCensus::of(&members, datacenter),
-                OtherServers::of(&members, datacenter, &pool.name),
-            )
-        };
-        let asks_for_standby = candidate.mode.is_none() && has_own_tag(pool, ASKS_FOR_STANDBY);
-        candidate.serves_consul_agents &= !asks_for_standby;
+        let situation = Situation::read(
+            pool,
+            datacenter,
+            &mut knows_pool,
+            &mut candidate_changes,
+            &mut members,
+        );
         let rest_time = began.elapsed() * REST_FACTOR;
 
-        let policy = ServingPolicy {
-            mode: candidate.mode,
-            consul_quorum: census.consul_quorum,
-        };
+        let policy = situation.policy();
         if policy != logged_policy {
-            log_policy(policy, &census);
+            log_policy(policy, &situation.census);
             logged_policy = policy;
         }
         server.set_consul_quorum(policy.consul_quorum);
-
-        // Consul's agents may call this server before it offers itself, if it has taken over the
-        // address of a Consul server. Refuse them until a new cluster's leader has decided whether
-        // to wait for a migration. Otherwise they could read an empty catalog and KV store.
-        let is_undecided = other_servers.is_undecided(candidate.mode);
-        let answers_calls = policy.answers_consul_agents() && !asks_for_standby && !is_undecided;
-        send_if_changed(&pool.answers_consul_agents, answers_calls);
+        send_if_changed(&pool.answers_consul_agents, situation.answers_calls());
         let is_settled = policy.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         send_if_changed(&pool.is_settled, is_settled);
-
-        // This server's gossip tags must contain its cluster id before it offers itself. Otherwise
-        // `OtherServers::of` could overlook another cluster that already serves Consul's agents.
-        let awaits_cluster_id = candidate.is_current && !is_offered && !has_cluster_tag(pool);
-        let yields_to_other_cluster = other_servers.winner.is_some();
-        let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
-        let should_offer = may_offer && candidate.offers_itself(&census);
-        // Once the cluster has a mode, the decision to serve Consul's agents rests mainly on that,
-        // so a member list that was complete at some point is enough. Without a mode, the list is
-        // the only evidence of Consul's servers, and must be fresh.
-        let trusts_member_list = candidate.mode.is_some() && is_list_complete;
-        let knows_all_consul_servers = has_fresh_list || trusts_member_list;
 
         // Withdrawing the offer to Consul's agents is safe. Making it may need a fresh member list
         // first: with an overlooked Consul server, the agents would use two clusters at once. If
         // there is no member to ask, the offer waits for the next iteration.
+        let should_offer = situation.should_offer(pool, is_offered);
         if should_offer != is_offered {
-            if knows_all_consul_servers || !should_offer {
+            let must_fetch_list = should_offer && situation.needs_fresh_list() && !has_fresh_list;
+            if !must_fetch_list {
                 change_role(pool, gossip, should_offer).await?;
                 is_offered = should_offer;
-            } else if let Some(address) = member_to_ask(&census, exchange_attempts) {
+            } else if let Some(address) = member_to_ask(&situation.census, exchange_attempts) {
                 exchange_attempts += 1;
                 has_fresh_list = exchange_member_lists(gossip, address).await;
                 if !has_fresh_list {
                     sleep(RETRY_PAUSE).await;
                 }
+                // Decide again, with the members that the exchange has brought.
                 continue;
             }
         }
         has_fresh_list = false;
 
+        let others = &situation.other_servers;
         if let Some(claim_tracker) = &mut claim_tracker {
-            let has_consul_clients = !census.consul_clients.is_empty();
-            let serving = ServingState {
-                policy,
-                is_offered,
-                has_consul_clients,
-            };
             claim_tracker
-                .update(&other_servers, candidate.is_current.then_some(serving))
+                .update(others, situation.serving_state(is_offered))
                 .await?;
         }
-        note_other_servers(pool, server, &other_servers, candidate.mode).await?;
+        note_other_servers(pool, server, others, situation.candidate.mode).await?;
         sleep(rest_time).await;
         tokio::select! {
             changed = members.changed() => changed.map_err(|_| Stopped)?,
@@ -287,33 +355,35 @@ async fn note_other_servers(
     mode: Option<Mode>,
 ) -> Result<(), Stopped> {
     let is_new_cluster = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
-    let yields_to_other_cluster = !others.preferred.is_empty();
-    let sees_others = others.lists_consul_server || yields_to_other_cluster;
-    let has_met = match mode {
+    // `preferred` names the servers of a Tribune cluster to which this one yields.
+    let sees_others = others.lists_consul_server || !others.preferred.is_empty();
+    let needs_tag = match mode {
         // The leader answers the gossip tag `MET_SERVERS` by setting the cluster's mode, so the tag
         // can now be removed.
         Some(_) => false,
         None if is_new_cluster && sees_others => true,
         None => return Ok(()),
     };
-    if has_own_tag(pool, MET_SERVERS) == has_met {
+    if has_own_tag(pool, MET_SERVERS) == needs_tag {
         return Ok(());
     }
     // Create no marker file if the other servers are all Tribune's. An operator may restart this
     // server to add it to their cluster, and the restored tag would then wrongly tell that cluster
     // to reject writes.
-    let has_met_consul = has_met && others.lists_consul_server;
+    let has_met_consul = needs_tag && others.lists_consul_server;
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
-    pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
+    pool.set_tags([(MET_SERVERS, needs_tag.then_some("1"))])
+        .await
 }
 
-/// Removes the gossip tags `MET_SERVERS` and `ASKS_FOR_STANDBY` from this server, once the cluster
-/// has an id and the leader has had time to see the tags. Call this only after the server has
-/// caught up with the leader.
+/// Removes the two gossip tags that ask the leader for standby: `ASKS_FOR_STANDBY`, which comes
+/// from this server's configuration, and `MET_SERVERS`, which says that it has seen another
+/// cluster. Waits first until the cluster has an id and the leader has had time to see the tags.
+/// Call this only after the server has caught up with the leader.
 ///
-/// Both tags ask the leader for standby, and normally keep the servers from offering themselves to
-/// Consul's agents. The leader of a cluster that already holds user data ignores that request, so
-/// without this removal its servers might never offer themselves.
+/// The tags normally keep the servers from offering themselves to Consul's agents. The leader of a
+/// cluster that already holds user data ignores them, so without this removal its servers might
+/// never offer themselves.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
     let mut cluster = server.watch_cluster();
     cluster

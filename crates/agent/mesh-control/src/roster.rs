@@ -2,12 +2,15 @@
 //! were.
 //!
 //! The task of each proxy's connection changes the roster under a lock, and wakes one background
-//! task, which `restore` returns. That task works in rounds. In each, it drops the proxies that are
-//! gone, publishes the ports and faults (configuration errors) of the others to `Local`, which
-//! manages the agent's services and checks, and saves the roster to a file.
+//! task, `run_rounds`. In each *round*, that task drops the proxies that are gone, publishes the
+//! ports and faults (configuration errors) of the others to `Local`, which manages the agent's
+//! services and checks, and saves the roster to a file.
+//!
+//! The next round begins when the roster changes, when a proxy is late in acknowledging a
+//! configuration (`await_next_round`), or at the latest after `longest_pause_after`.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -48,12 +51,12 @@ pub struct SharedRoster {
     roster: Mutex<Roster>,
     /// Makes the background task start a round, in which it publishes and saves the proxies' state.
     changed: Notify,
-    /// Makes the background task only recompute how long to sleep, which is cheaper than examining
-    /// every proxy. Notified when a proxy is sent a configuration or acknowledges one.
-    deadline_moved: Notify,
-    /// The proxies' ports and configuration errors, as last sent to the task that manages this
-    /// agent's services and checks. The lock is held while sending, which keeps the updates in
-    /// order.
+    /// Makes the sleeping background task look up the next deadline by which a proxy must
+    /// acknowledge a configuration, without starting a round. Notified when a proxy is sent a
+    /// configuration or acknowledges one.
+    ack_deadline_moved: Notify,
+    /// The proxies' ports and faults, as last sent to the task that manages this agent's services
+    /// and checks. The lock is held while sending, which keeps the updates in order.
     published: tokio::sync::Mutex<ProxyFacts>,
 }
 
@@ -84,7 +87,7 @@ impl SharedRoster {
         if has_changed {
             self.changed.notify_one();
         } else {
-            self.deadline_moved.notify_one();
+            self.ack_deadline_moved.notify_one();
         }
     }
 
@@ -117,7 +120,7 @@ impl SharedRoster {
             let ports = roster.held_ports(now_s()).into_iter();
             ProxyFacts {
                 ports: ports.map(|(port, id)| (id.into(), port)).collect_map(),
-                // Each note is appended to the output of the proxy's health checks.
+                // A fault is published as a note in the output of the proxy's health checks.
                 notes: faults
                     .map(|(id, state)| (id.into(), format!("{NOTE_START}{state}.")))
                     .collect_map(),
@@ -149,9 +152,11 @@ impl SharedRoster {
         }
     }
 
-    /// Returns how long to wait before checking all proxies again, if none of them changes in the
-    /// meantime. `last_round_s` is the time of the last check.
-    fn pause_after_round(&self, last_round_s: u64) -> Duration {
+    /// Returns the longest time that the background task may sleep after its round at
+    /// `last_round_s`. This covers the deadlines that are known at that round. Those for
+    /// acknowledging a configuration can appear during the sleep, so `await_next_round` watches
+    /// them.
+    fn longest_pause_after(&self, last_round_s: u64) -> Duration {
         // The port reservation of a disconnected proxy and the fault for a refused token expire
         // soon, and only a round of the background task clears them.
         let is_timeout_pending = !self.lock().is_settled(last_round_s);
@@ -168,25 +173,26 @@ impl SharedRoster {
         pause.min(Duration::from_secs(hung_at_s.saturating_sub(last_round_s)))
     }
 
-    /// Waits until the background task should again report the proxies' ports and errors. That is
-    /// when `pause` has elapsed, the list of proxies changes, or a proxy misses its deadline for
-    /// acknowledging a configuration.
-    ///
-    /// `last_round_s` is the time of the previous report. Deadlines up to that time are ignored,
-    /// because that report has already covered them.
-    async fn await_next_round(&self, last_round_s: u64, pause: Duration) {
-        let end = Instant::now() + pause;
+    /// Waits until the background task should start its next round. That is when `longest_pause`
+    /// has elapsed, the list of proxies changes, or a proxy misses its deadline for acknowledging a
+    /// configuration. Deadlines up to `last_round_s` are ignored, because the previous round has
+    /// covered them.
+    async fn await_next_round(&self, last_round_s: u64, longest_pause: Duration) {
+        let end = Instant::now() + longest_pause;
         while Instant::now() < end {
-            // The next time by which a proxy must acknowledge a configuration.
-            let next_due_at_s = self.lock().next_overdue_s(last_round_s);
-            let wake_at = match next_due_at_s {
-                Some(due_at_s) if due_at_s <= now_s() => return,
-                Some(_) => end.min(Instant::now() + SHORT_PAUSE),
-                None => end,
+            let ack_deadline_s = self.lock().next_overdue_s(last_round_s);
+            if ack_deadline_s.is_some_and(|deadline_s| deadline_s <= now_s()) {
+                return;
+            }
+            // `now_s` counts whole seconds, so looking once a second notices a missed deadline.
+            let wake_at = if ack_deadline_s.is_some() {
+                end.min(Instant::now() + SHORT_PAUSE)
+            } else {
+                end
             };
             tokio::select! {
                 () = self.changed.notified() => return,
-                () = self.deadline_moved.notified() => {}
+                () = self.ack_deadline_moved.notified() => {}
                 () = sleep_until(wake_at) => {}
             }
         }
@@ -194,39 +200,49 @@ impl SharedRoster {
 }
 
 /// Loads the list of recently connected proxies that the agent saved before its restart. Call this
-/// before the agent accepts requests. The returned future keeps the file up to date, and reports
-/// the proxies' ports and configuration errors to `local`.
+/// before the agent accepts requests. Returns the roster's background task, for the caller to run.
 pub async fn restore(
     memory: Arc<MeshMemory>,
     local: Local,
     data_dir: Option<&Path>,
 ) -> impl Future<Output = ()> + use<> {
     let path = data_dir.map(|directory| directory.join(FILE_NAME));
-    let mut saved = path.as_deref().map(load).unwrap_or_default();
+    let saved = path.as_deref().map(load).unwrap_or_default();
     *memory.roster.lock() = Roster::restore(saved.clone(), now_s());
     memory.roster.publish(&local).await;
-    async move {
-        let shared = &memory.roster;
-        loop {
-            let round_at_s = now_s();
-            shared
-                .lock()
-                .prune(&|id| local.service(id).is_some(), round_at_s);
-            let mut pause = shared.pause_after_round(round_at_s);
-            shared.publish(&local).await;
-            let records = shared.lock().records();
-            if records != saved
-                && let Some(path) = path.clone()
-            {
-                if let Ok(Some(written)) = spawn_blocking(move || save(&path, records)).await {
-                    saved = written;
-                } else {
-                    pause = pause.min(WRITE_RETRY_PAUSE);
-                }
+    run_rounds(memory, local, path, saved)
+}
+
+/// The roster's background task, which publishes the proxies' ports and faults to `local`, and
+/// keeps the file at `path` up to date. `saved` is what that file currently holds.
+async fn run_rounds(
+    memory: Arc<MeshMemory>,
+    local: Local,
+    path: Option<PathBuf>,
+    mut saved: Vec<ProxyRecord>,
+) {
+    let shared = &memory.roster;
+    loop {
+        let round_at_s = now_s();
+        shared
+            .lock()
+            .prune(&|id| local.service(id).is_some(), round_at_s);
+        let mut longest_pause = shared.longest_pause_after(round_at_s);
+        shared.publish(&local).await;
+
+        let records = shared.lock().records();
+        if records != saved
+            && let Some(path) = path.clone()
+        {
+            if let Ok(Some(written)) = spawn_blocking(move || save(&path, records)).await {
+                saved = written;
+            } else {
+                longest_pause = longest_pause.min(WRITE_RETRY_PAUSE);
             }
-            shared.await_next_round(round_at_s, pause).await;
-            sleep(BATCH_TIME).await;
         }
+
+        shared.await_next_round(round_at_s, longest_pause).await;
+        sleep(BATCH_TIME).await;
     }
 }
 
@@ -295,7 +311,7 @@ impl ConnectionGuard {
             .update(self.connection, proxy, status, now_s());
         match change {
             RosterChange::Nothing => {}
-            RosterChange::Plan => shared.deadline_moved.notify_one(),
+            RosterChange::Plan => shared.ack_deadline_moved.notify_one(),
             RosterChange::Facts => shared.changed.notify_one(),
         }
     }

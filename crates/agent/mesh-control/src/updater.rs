@@ -45,6 +45,12 @@ const UPDATES_MAX: usize = 4;
 /// registered proxies.
 const DESCRIBED_ID_START: char = '\0';
 
+/// How often the agent checks whether the ACL token that it assigns to a proxy has been replaced.
+const TOKEN_CHECK_INTERVAL: Duration = RETRY_PAUSE;
+/// How often the agent asks the servers whether a proxy's ACL token has been granted a permission
+/// that it lacked.
+const PERMISSIONS_RENEWAL_INTERVAL: Duration = REFUSAL_PAUSE;
+
 /// The stream of configuration updates for one mesh proxy or xDS client. A background task computes
 /// the updates. The memory reserved for them is released only when both this value and that task
 /// are gone.
@@ -90,9 +96,9 @@ pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
 #[derive(Clone)]
 pub struct ProxyRequest {
     pub caller: Caller,
-    /// Returns the ACL token that the proxy would use if it reconnected now: the agent's default
-    /// token, or for a sidecar inside the agent, the token of its registration. `None` if the proxy
-    /// has sent a token of its own.
+    /// Returns the proxy's assigned token, which it would use if it reconnected now: the agent's
+    /// default ACL token, or for a sidecar inside the agent, the token of its registration. `None`
+    /// if the proxy has sent a token of its own.
     ///
     /// When that token is replaced, the agent closes the stream so that the proxy reconnects. If
     /// the new token lacks `service:write`, it treats the proxy's token as revoked instead.
@@ -127,7 +133,7 @@ pub fn of_registered(
         let Some(local) = control.local.clone() else {
             return Err(ControlError::UnknownProxy(id));
         };
-        let registration = match read_registration(&local, &id).await.transpose() {
+        let registration = match read_registration(&local, &id).await {
             Ok(registration) => registration,
             Err(not_a_proxy) => {
                 // Check the token first, so that an unauthorized caller cannot learn the kind of
@@ -199,7 +205,7 @@ async fn admit(
 ) -> Result<(Driver, Updates), ControlError> {
     let ProxyRequest {
         caller,
-        next_caller,
+        next_caller: assigned_token,
         is_running,
         confirms_plans,
     } = request;
@@ -207,9 +213,9 @@ async fn admit(
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
         service.is_none_or(|service| permissions.allows(Resource::Service.write(service)))
     };
-    // Do not fail here if the token is denied or the proxy is not registered. Leave that decision
-    // to `ConnectionGuard::admit` below. It makes an exception for a proxy that was connected
-    // before and is only reconnecting.
+    // Use the token's cached permissions, unless they fail `may_run`: then ask a server. A denied
+    // token is not an error yet, because `ConnectionGuard::admit` below makes an exception for a
+    // proxy that was connected before and is only reconnecting.
     let permissions = match control.permissions_renewed_unless(&caller, may_run).await {
         Ok(permissions) => Ok(permissions),
         Err(ClusterError::Denied(denial)) => Err(denial),
@@ -230,7 +236,7 @@ async fn admit(
     Ok((
         Driver {
             connection: Some(connection),
-            assigned_token: next_caller,
+            assigned_token,
             is_running,
             ..driver
         },
@@ -260,21 +266,16 @@ pub fn of_service(
 }
 
 /// Reads the registration of a proxy. Returns `None` if the agent has no service with this id.
-async fn read_registration(local: &Local, id: &str) -> Option<Result<Registration, NotAProxy>> {
-    let mut registration = Registration::try_from(NodeService::from(&*local.service(id)?));
-    if let Ok(Registration {
-        proxy,
-        exposed_checks,
-        ..
-    }) = &mut registration
-        && proxy.expose.checks
-    {
-        *exposed_checks = local
-            .exposed_paths(&proxy.destination_service_id)
-            .await
-            .unwrap_or_default();
+async fn read_registration(local: &Local, id: &str) -> Result<Option<Registration>, NotAProxy> {
+    let mut registration = match local.service(id) {
+        Some(row) => Registration::try_from(NodeService::from(&*row))?,
+        None => return Ok(None),
+    };
+    if registration.proxy.expose.checks {
+        let service_id = &registration.proxy.destination_service_id;
+        registration.exposed_checks = local.exposed_paths(service_id).await.unwrap_or_default();
     }
-    Some(registration)
+    Ok(Some(registration))
 }
 
 /// Watches the service registration of the proxy `id`, and sends each change to `inputs`, so that
@@ -289,7 +290,7 @@ async fn follow_registration(
     loop {
         changes.mark_unchanged();
         let row = local.service(&id);
-        let current = read_registration(&local, &id).await.and_then(Result::ok);
+        let current = read_registration(&local, &id).await.ok().flatten();
         // A closed channel means that the agent is stopping. Do not send the registration then: a
         // stopping agent does not answer queries for exposed checks, so they may be missing from
         // it.
@@ -307,9 +308,9 @@ async fn follow_registration(
         let exposes_checks = last_sent
             .as_ref()
             .is_some_and(|registration| registration.proxy.expose.checks);
-        // With `expose.checks`, the proxy's configuration includes the health checks of the service
-        // behind it. In that case wait for a change of any local service or check, not only of the
-        // proxy's own registration.
+        // `outdated` waits until the proxy's own registration is replaced or removed. That is not
+        // enough with `expose.checks`, where the configuration includes the health checks of the
+        // service behind the proxy. In that case wait for a change of any local service or check.
         if !exposes_checks && let Some(row) = row {
             local.outdated(&row).await;
         } else if changes.changed().await.is_err() {
@@ -326,9 +327,10 @@ enum TokenCheck {
     /// service. The agent closes the connection, so that the proxy is authorized afresh.
     Reconnect,
     /// The ACL token or the proxy's service has changed, and the token lacks `service:write` or
-    /// cannot be checked. A new connection would be refused, so the agent normally keeps this one,
-    /// and sends only the intentions that the proxy needs for its current traffic.
-    Unusable,
+    /// cannot be checked. A new connection would be refused, so the agent normally keeps this one.
+    /// It withdraws the old token, which makes the updater treat that token as revoked, and send
+    /// only the intentions that the proxy needs for its current traffic.
+    Withdraw,
 }
 
 /// Drives one `ProxyUpdater`: passes inputs to it, and carries out its effects.
@@ -434,11 +436,11 @@ impl Driver {
             .control
             .permissions_renewed_unless(&new_token, may_run)
             .await;
-        let is_usable = permissions.as_ref().is_ok_and(may_run);
-        if is_usable {
+        let may_reconnect = permissions.as_ref().is_ok_and(may_run);
+        if may_reconnect {
             TokenCheck::Reconnect
         } else {
-            TokenCheck::Unusable
+            TokenCheck::Withdraw
         }
     }
 
@@ -467,7 +469,7 @@ impl Driver {
         let caller = self.caller.clone();
         AbortOnDropHandle::new(tokio::spawn(boxed(async move {
             loop {
-                sleep(REFUSAL_PAUSE).await;
+                sleep(PERMISSIONS_RENEWAL_INTERVAL).await;
                 control.renew_permissions(&caller).await;
             }
         })))
@@ -477,7 +479,7 @@ impl Driver {
     /// iteration passes it one input, such as changed service instances, performs the I/O that it
     /// asks for, and waits for the next input.
     async fn run(mut self) {
-        let mut token_checks = interval(RETRY_PAUSE);
+        let mut token_checks = interval(TOKEN_CHECK_INTERVAL);
         token_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut subscriptions = HashMap::new();
         let mut permissions_renewal = None;
@@ -502,6 +504,7 @@ impl Driver {
                 }
             }
 
+            // While the token is revoked or lacks a permission, watch for an operator to fix it.
             if !self.updater.lacks_permission() {
                 permissions_renewal = None;
             } else if permissions_renewal.is_none() {
@@ -513,8 +516,9 @@ impl Driver {
                 () = sleep_until_s(self.updater.deadline_s()) => Input::Wake,
                 _ = token_checks.tick(), if uses_assigned_token => {
                     match self.check_token().await {
+                        // This lifts an earlier withdrawal, if the old token has been put back.
                         TokenCheck::Unchanged => Input::TokenWithdrawn(false),
-                        TokenCheck::Unusable => Input::TokenWithdrawn(true),
+                        TokenCheck::Withdraw => Input::TokenWithdrawn(true),
                         TokenCheck::Reconnect => return,
                     }
                 }
@@ -535,7 +539,7 @@ impl Driver {
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
         let was_revoked = self.updater.status().is_revoked;
         let mut effects = Vec::new();
-        // When the proxy's service changes, treat its assigned ACL token as revoked until the next
+        // When the proxy's service changes, withdraw its assigned ACL token until the next
         // `check_token`. Otherwise a token that is valid only for the old service could briefly get
         // the configuration of the new one.
         let uses_assigned_token = self.assigned_token.is_some();
@@ -545,6 +549,8 @@ impl Driver {
         }
         effects.append(&mut self.updater.step(input, now_s()));
 
+        // If the memory budget is short, `fit` cuts the configuration in `effects` down to
+        // intentions and certificates.
         let mut memory = self
             .memory
             .reservation
@@ -556,8 +562,15 @@ impl Driver {
             .iter()
             .any(|effect| matches!(effect, Effect::Send(Update::Plan(_))));
         self.is_running |= sends_configuration;
+        self.report_status(was_revoked);
+        Ok(effects)
+    }
+
+    /// Updates the proxy's entry in the agent's list of proxies, and logs a warning if its ACL
+    /// token has just been revoked. Does nothing for an xDS client without a sidecar.
+    fn report_status(&self, was_revoked: bool) {
         let Some(proxy) = self.updater.registration() else {
-            return Ok(effects);
+            return;
         };
         if self.updater.status().is_revoked && !was_revoked {
             tracing::warn!(
@@ -572,7 +585,6 @@ impl Driver {
                 self.updater.status(),
             );
         }
-        Ok(effects)
     }
 
     /// True if `input` is a new registration of this proxy, and names a different service than the

@@ -1,9 +1,11 @@
 //! Computes which services are configured to call which others, whether or not any call has been
-//! made. `Declarations::pairs` builds the plan (listeners, routes and targets) of each sidecar and
-//! ingress gateway, and collects these "declared" pairs from it.
+//! made. The input is `Declarations` (configuration entries and the catalog), and the result is
+//! `Declared`. `Declarations::pairs` builds the plan (listeners, routes and targets) of each
+//! sidecar and ingress gateway, and collects the pairs of services from it.
 //!
-//! A request may *select* one service. `Selection` then narrows down the proxies to examine, and
-//! `needed_for` the part of the catalog to read.
+//! A request may *select* one service, and then gets only the calls from and to that service. Calls
+//! can reach it under other names too. `Selection` collects those names, to narrow down the proxies
+//! to examine and the part of the catalog to read (`needed_for`).
 
 use std::collections::BTreeSet;
 
@@ -23,6 +25,10 @@ use tribune_state::paged_lists::is_sidecar;
 /// The estimated memory that one pair of a calling and a called service takes while a response is
 /// built. It covers all clones of the pair, but not the two service names.
 pub(super) const PAIR_BYTES: usize = 512;
+
+/// As `PlanInputs::agent_memory_bytes`, this gives a proxy's plan the standard size limit of 32
+/// MiB. An agent with much memory allows larger plans, whose further calls are not listed here.
+const AGENT_MEMORY_UNKNOWN: usize = 0;
 
 /// A calling service and the service that it calls.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +77,8 @@ impl Declared {
         Ok(())
     }
 
+    /// Records a call that is routed away from the selected service. Unlike `add_pair`, this also
+    /// counts the memory of a duplicate, so the estimate can be too high.
     fn add_via(&mut self, pair: &Pair, memory: &mut AnswerMemory) -> Result<(), HttpError> {
         memory.add(pair.estimated_bytes())?;
         let destinations = self.via.entry(pair.source.clone()).or_default();
@@ -88,16 +96,14 @@ pub(super) struct Declarations<'a> {
 }
 
 impl Declarations<'_> {
-    /// Computes which services are configured to call which others. If `service` is given, only the
-    /// calls from or to that service are included.
+    /// Computes which services are configured to call which others. If `selected` is given, only
+    /// the calls from or to that service are included.
     pub fn pairs(
         &self,
-        service: Option<&str>,
+        selected: Option<&str>,
         memory: &mut AnswerMemory,
     ) -> Result<Declared, HttpError> {
         // Only the services that a proxy calls matter here, so most inputs of its plan are empty.
-        // With `agent_memory_bytes` at 0, the lowest size limit applies, and calls in a plan beyond
-        // that limit are left out.
         let inputs = PlanInputs {
             entries: self.entries,
             datacenter: self.datacenter,
@@ -105,11 +111,11 @@ impl Declarations<'_> {
             allows_by_default: false,
             wildcard: &self.wildcard(),
             forbidden: &[],
-            agent_memory_bytes: 0,
+            agent_memory_bytes: AGENT_MEMORY_UNKNOWN,
         };
         let mut declared = Declared::default();
         let mut last_upstreams = SortedMap::new();
-        let selection = service.map(|service| Selection::new(self.entries, service));
+        let selection = selected.map(|service| Selection::new(self.entries, service));
         let sidecars = self.sidecars(selection.as_ref());
         let gateways = self.gateways(selection.as_ref());
         for proxy in sidecars.chain(gateways) {
@@ -123,51 +129,68 @@ impl Declarations<'_> {
             }
             // With port 0, the plan has no listener for incoming calls, which do not matter here.
             let proxy = Registration { port: 0, ..proxy };
-            self.add_calls_of(&proxy, inputs, service, &mut declared, memory)?;
+            self.add_calls_of(&proxy, inputs, selected, &mut declared, memory)?;
         }
         Ok(declared)
     }
 
-    /// Adds the calls that one proxy is configured to make to `declared`. If a `service` is
-    /// selected, adds only the calls that concern it.
+    /// Adds the calls that one proxy is configured to make to `declared`. If `selected` names a
+    /// service, adds only the calls that concern that service.
     fn add_calls_of(
         &self,
         proxy: &Registration,
         inputs: PlanInputs<'_>,
-        service: Option<&str>,
+        selected: Option<&str>,
         declared: &mut Declared,
         memory: &mut AnswerMemory,
     ) -> Result<(), HttpError> {
         for callee in proxy_plan::callees(&proxy_plan::build(proxy, inputs)) {
-            let is_local = callee.datacenter.eq_ignore_ascii_case(self.datacenter);
-            let pair = Pair {
-                destination: callee.service.to_owned(),
-                source: proxy.service.clone(),
-                datacenter: if is_local {
-                    String::new()
-                } else {
-                    callee.datacenter.to_lowercase()
-                },
+            let pair = self.pair_of(proxy, callee.service, callee.datacenter);
+            let Some(selected) = selected else {
+                declared.add_pair(pair, memory)?;
+                continue;
             };
-            // A call is rerouted if it is addressed to the selected service, but a router,
-            // splitter or resolver sends it elsewhere.
-            let is_rerouted = service.is_some_and(|selected| {
-                // A call that ends in another datacenter counts only if the upstream asks for
-                // the local service, and not for a remote one of the same name.
-                let asks_here = is_local || asks_locally(proxy, selected, self.datacenter);
-                let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
-                asks_here && asks_for_selected && !pair.leads_to(selected)
-            });
-            if is_rerouted {
+            if self.is_routed_away(selected, proxy, callee.asked_for, &pair) {
                 declared.add_via(&pair, memory)?;
             }
-            let is_wanted =
-                service.is_none_or(|selected| pair.is_from(selected) || pair.leads_to(selected));
-            if is_wanted {
+            if pair.is_from(selected) || pair.leads_to(selected) {
                 declared.add_pair(pair, memory)?;
             }
         }
         Ok(())
+    }
+
+    /// Returns the pair for calls from the service behind `proxy` to `destination` in `datacenter`.
+    fn pair_of(&self, proxy: &Registration, destination: &str, datacenter: &str) -> Pair {
+        let is_local = datacenter.eq_ignore_ascii_case(self.datacenter);
+        Pair {
+            destination: destination.to_owned(),
+            source: proxy.service.clone(),
+            datacenter: if is_local {
+                String::new()
+            } else {
+                datacenter.to_lowercase()
+            },
+        }
+    }
+
+    /// Returns true if a call is addressed to the service `selected`, but a router, splitter or
+    /// resolver sends it elsewhere. `addressed_to` is the name that the application behind `proxy`
+    /// asks for, and `actual` says where the call ends.
+    fn is_routed_away(
+        &self,
+        selected: &str,
+        proxy: &Registration,
+        addressed_to: &str,
+        actual: &Pair,
+    ) -> bool {
+        if !addressed_to.eq_ignore_ascii_case(selected) || actual.leads_to(selected) {
+            return false;
+        }
+        // A call can end in another datacenter without any rerouting, because the upstream asks for
+        // a remote service of the same name. So a remote call needs a local upstream to count.
+        let ends_locally = actual.datacenter.is_empty();
+        ends_locally || has_local_upstream(proxy, selected, self.datacenter)
     }
 
     /// Returns the services that `*` stands for at an ingress gateway, or none if no gateway uses
@@ -273,7 +296,7 @@ impl<'a> Selection<'a> {
 
 /// Returns whether a sidecar has an upstream for `service` in the local datacenter. Always returns
 /// true for a gateway, whose services come from its configuration entry and not from upstreams.
-fn asks_locally(proxy: &Registration, service: &str, datacenter: &str) -> bool {
+fn has_local_upstream(proxy: &Registration, service: &str, datacenter: &str) -> bool {
     if proxy.kind != ProxyKind::Sidecar {
         return true;
     }

@@ -3,10 +3,10 @@
 //!
 //! A *pair* is a calling service (the source) and a called one (the destination). Pairs are
 //! *declared* by upstreams and routes in the configuration, or *reported* to the leader by the
-//! proxies that have seen their calls. The response merges both kinds.
+//! proxies that have seen their calls.
 //!
-//! A pair is *received* if the destination's own proxy has reported it, and *observed* if that
-//! proxy has ever allowed a call. A service is *counted* if its proxies are known to report calls.
+//! `list` merges both kinds, and removes those that the API client may not see. It then describes
+//! each service (`describe_services`) and each pair (`with_verdicts`).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -59,37 +59,41 @@ struct Evidence {
 
 /// Lists the pairs of services between which proxies have seen calls, and the pairs that are
 /// configured as upstreams or routes.
-pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
     api.mesh().require_enabled()?;
-    let service = call.params.find("service").filter(|name| !name.is_empty());
-    let permissions = access::permissions(&api, &call.caller).await?;
+    let service = request
+        .params
+        .find("service")
+        .filter(|name| !name.is_empty());
+    let permissions = access::permissions(&api, &request.caller).await?;
     if let Some(name) = service {
         permissions.require(Resource::Service.read(name))?;
     }
 
     // Start with the calls that the configuration declares.
-    let mut all_entries = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
+    let mut all_entries = Entries::read(&api, &request, EntryQuery::List(String::new())).await?;
     let entries = &EntryTables::of(&all_entries.rows);
     let datacenter = &api.config.node.datacenter;
     let stale_read = Options {
-        read: Read::stale(&call.caller),
+        read: Read::stale(&request.caller),
         ..Options::default()
     };
     let needed_catalog_part = service.and_then(|service| needed_for(entries, service));
-    let caller_catalog = CatalogPart::read(&api, needed_catalog_part, &stale_read).await?;
+    let declaring_catalog = CatalogPart::read(&api, needed_catalog_part, &stale_read).await?;
     let declarations = Declarations {
         entries,
-        catalog: &caller_catalog.instances,
+        catalog: &declaring_catalog.instances,
         datacenter,
     };
     let mut pairs = SortedMap::<Pair, Evidence>::new();
+    // `all_entries.memory` began by counting the entries, and goes on to count the whole response.
     let declared = declarations.pairs(service, &mut all_entries.memory)?;
     for pair in declared.pairs {
         pairs.entry(pair).or_default().is_declared = true;
     }
 
     // Add the calls that proxies have reported to the leader.
-    let Reported { list, span } = read_reported(&api, &call.caller, service).await?;
+    let Reported { list, span } = read_reported(&api, &request.caller, service).await?;
     for calls in list.pairs {
         let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
         all_entries.memory.add(PAIR_BYTES + points * POINT_BYTES)?;
@@ -107,29 +111,30 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     });
     let via = routed_callers(declared.via, &filter);
 
-    // Read the instances and sidecars of all calling and called services from the catalog.
+    // Reported pairs may name services that the first catalog read did not cover. So read the
+    // instances and sidecars of all services in `pairs`, and use only that result from here on.
     let paired_services = pairs
         .keys()
         .flat_map(|pair| [&*pair.source, &*pair.destination])
         .collect();
-    let neighbours = caller_catalog
+    let paired_catalog = declaring_catalog
         .with_services(&api, paired_services, &stale_read)
         .await?;
-    let hides_instances = caller_catalog.is_filtered() || neighbours.is_filtered();
-    let catalog = neighbours.instances;
+    let acls_hide_instances = declaring_catalog.is_filtered() || paired_catalog.is_filtered();
+    let catalog = paired_catalog.instances;
     // ACLs can remove data from the response in three places: in this handler, in the leader's
     // traffic statistics, and in the catalog read.
-    let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
+    let is_filtered = filter.is_filtered() || list.is_filtered || acls_hide_instances;
 
     let incomplete = remove_overflow(&mut pairs);
 
-    let intention_entries = Entries::read(&api, &call, intentions_query(&pairs)).await?;
+    let intention_entries = Entries::read(&api, &request, intentions_query(&pairs)).await?;
     let default_action = Verdict::of(api.mesh().allows_by_default().await?);
     let services = describe_services(
         &pairs,
         &catalog,
         &Announcements::read(&api),
-        hides_instances,
+        acls_hide_instances,
     );
     let shows_histories = service.is_some() && span.is_some();
     if shows_histories {
@@ -150,6 +155,11 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         span,
     })?;
     Ok(mark_filtered(reply, is_filtered))
+}
+
+/// Returns true if the called service of `pair` is in this agent's datacenter.
+fn has_local_destination(pair: &Pair) -> bool {
+    pair.datacenter.is_empty()
 }
 
 /// Removes the overflow entries from `pairs`. Proxies and the leader keep statistics for a limited
@@ -200,7 +210,7 @@ fn routed_callers(
             if !filter.shows(Resource::Service, &pair.destination) {
                 continue;
             }
-            if pair.datacenter.is_empty() {
+            if has_local_destination(&pair) {
                 targets.push(pair.destination);
             } else {
                 remote_targets.push(RemoteTarget {
@@ -315,24 +325,19 @@ fn describe_services(
     pairs: &SortedMap<Pair, Evidence>,
     catalog: &[Instance],
     announcements: &Announcements,
-    hides_instances: bool,
+    acls_hide_instances: bool,
 ) -> BTreeMap<String, TrafficService> {
     let mut names = HashSet::<&str>::new();
     for pair in pairs.keys() {
         names.insert(&pair.source);
-        if pair.datacenter.is_empty() {
+        if has_local_destination(pair) {
             names.insert(&pair.destination);
         }
     }
     let registered = group_by_service(&names, catalog);
 
     let health = FoldedHealth::new(catalog);
-    let received = pairs
-        .iter()
-        .filter(|(_, evidence)| evidence.calls.is_received);
-    let reporting_destinations: HashSet<&str> = received
-        .map(|(pair, _)| pair.destination.as_str())
-        .collect();
+    let seen_reporting = destinations_seen_reporting(pairs);
 
     let mut services = Vec::new();
     for name in names {
@@ -346,13 +351,15 @@ fn describe_services(
         for instance in instances {
             counts.add(health.of(instance));
         }
-        // Each agent announces by gossip which of its proxies report no traffic statistics.
-        // `reporting` is `None` if the agents of this service's proxies have announced nothing.
-        let reporting = announcements.reporting(proxies, hides_instances);
+        // Agents announce by gossip which of their proxies report no traffic statistics. If ACLs
+        // hide instances, `Complete` becomes `Partial`, because a hidden proxy might not report.
+        let reporting = announcements.reporting(proxies, acls_hide_instances);
+        // `is_counted` tells the API client that the service's proxies are known to report calls.
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
             Some(Reporting::Silent) => false,
-            Some(Reporting::Partial) | None => reporting_destinations.contains(name),
+            // The announcements do not settle it, so go by whether a report has actually arrived.
+            Some(Reporting::Partial) | None => seen_reporting.contains(name),
         };
         let service = TrafficService {
             status: counts.overall(),
@@ -363,6 +370,15 @@ fn describe_services(
         services.push((name.to_owned(), service));
     }
     services.into_iter().collect_map()
+}
+
+/// Returns the called services whose own proxies have reported calls to the leader.
+fn destinations_seen_reporting(pairs: &SortedMap<Pair, Evidence>) -> HashSet<&str> {
+    pairs
+        .iter()
+        .filter(|(_, evidence)| evidence.calls.is_received)
+        .map(|(pair, _)| pair.destination.as_str())
+        .collect()
 }
 
 /// Finds the instances and proxies of each service in `names`. The map's keys are in lower case.
@@ -397,6 +413,7 @@ fn group_by_service<'a>(
 fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
     let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {
+        // `may_be_tcp` rules out calls to another datacenter, and calls with HTTP latencies.
         if evidence.calls.failing.is_some() && evidence.calls.may_be_tcp() {
             let destination = ServiceName::from(pair.destination.as_str()).folded();
             by_destination
@@ -409,10 +426,10 @@ fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalo
         return;
     }
     let sidecars = sidecars_by_service(catalog);
-    for (destination, callers) in by_destination {
+    for (destination, failing_pairs) in by_destination {
         let proxies = sidecars.get(&destination).into_iter().flatten().copied();
         let is_tcp = speaks_tcp(entries, destination.as_str(), proxies);
-        for evidence in callers {
+        for evidence in failing_pairs {
             evidence.is_tcp = is_tcp;
         }
     }
@@ -480,6 +497,7 @@ fn with_verdicts(
             destination,
             datacenter,
             is_declared,
+            // A pair is observed if the called service's proxy has ever allowed one of its calls.
             is_observed: calls.was_allowed,
             minute: calls.minute.into(),
             action,

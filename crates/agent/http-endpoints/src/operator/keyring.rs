@@ -36,6 +36,10 @@ use tribune_state::{Caller, Secret};
 const BLOCKED_CHANGE_ADVICE: &str = "Every datacenter must be able to follow. If one is gone for \
     good, remove it with `tribune operator remove-datacenter NAME`.";
 
+/// The result of a check that has found nothing in the way of a key change.
+const NO_OBSTACLES: Vec<String> = Vec::new();
+
+/// Lists, installs, activates or removes gossip keys, depending on the HTTP method.
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let action = match call.method {
         Method::POST => KeyAction::Install,
@@ -47,8 +51,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         KeyAction::List => KeyringChange::default(),
         _ => json_body(call.body, BODY_BYTES_FREE).await?,
     };
-    let relay_factor = relay_factor(&call.params)?;
-    let is_local_only = local_only(&call.params, action)?;
+    let relay_factor = parse_relay_factor(&call.params)?;
+    let is_local_only = parse_local_only(&call.params, action)?;
     let datacenter = &api.config.node.datacenter;
     let key = decode_base64(change.key.expose()).map_err(|cause| {
         // An invalid key is reported once for the WAN pool, and once for the LAN pool.
@@ -136,6 +140,7 @@ async fn datacenters(api: &Api) -> Result<Vec<Datacenter>, HttpError> {
         .await
     {
         Ok(CallOutcome::Datacenters(all)) => Ok(all),
+        // A server that is too old to list datacenters is treated as having no others.
         Ok(_) | Err(ClusterError::UnknownRequest) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
@@ -163,8 +168,8 @@ async fn check_all(
     }
 }
 
-/// Returns the reasons why the agents of a datacenter could not apply the key change. Any reason
-/// blocks the change. So does an error, which `check_all` turns into one more reason.
+/// Returns the reasons why the agents of a datacenter could not apply the key change. Only an empty
+/// list lets the change go ahead: `check_all` turns an error into one more reason.
 async fn obstacles(
     local_api: &Api,
     datacenter: &Datacenter,
@@ -184,11 +189,11 @@ async fn obstacles(
     // checks its agents' keys itself, and changes nothing if an agent could not apply the change.
     if datacenter.is_named(&local_api.config.node.datacenter) {
         check_leader(local_api).await?;
-        return Ok(Vec::new());
+        return Ok(NO_OBSTACLES);
     }
     // A datacenter that has disappeared in the meantime does not block the key change.
     let Some(remote_api) = local_api.in_datacenter(&datacenter.name).await? else {
-        return Ok(Vec::new());
+        return Ok(NO_OBSTACLES);
     };
     check_leader(&remote_api).await?;
     // List the remote datacenter's gossip keys, to check that its agents can apply the key change.
@@ -197,12 +202,18 @@ async fn obstacles(
         ..request.clone()
     };
     let Some(listed) = ask_remote(&remote_api, &list, caller).await else {
-        // A datacenter that rejects the caller's ACL token does not block the key change. Its LAN
-        // pool keeps the old keys, but its servers still get the WAN pool's keys by gossip.
-        return Ok(Vec::new());
+        // The datacenter has rejected the caller's ACL token, or has returned no report on its LAN
+        // pool. `carry_out` skips such a datacenter, so it does not block the key change. Its LAN
+        // pool keeps the old keys, but its servers get the WAN pool's keys by gossip.
+        return Ok(NO_OBSTACLES);
     };
     let obstacles = listed.obstacles(request.action, request.key.expose());
-    if obstacles.is_empty() || listed.report.is_err() {
+    if obstacles.is_empty() {
+        return Ok(NO_OBSTACLES);
+    }
+    // If the keys could not even be listed, that error is the obstacle. It says that the datacenter
+    // is failing, so it blocks the change whatever the caller's permissions are.
+    if listed.report.is_err() {
         return Ok(obstacles);
     }
     // If the caller's token lacks `keyring:write` in the remote datacenter, the key change skips
@@ -211,11 +222,8 @@ async fn obstacles(
         .cluster
         .permissions(caller.clone(), Consistency::Stale)
         .await?;
-    Ok(if permissions.allows(Resource::Keyring.write("")) {
-        obstacles
-    } else {
-        Vec::new()
-    })
+    let is_skipped = !permissions.allows(Resource::Keyring.write(""));
+    Ok(if is_skipped { NO_OBSTACLES } else { obstacles })
 }
 
 /// Returns an error message for each server that WAN gossip considers dead, although the server
@@ -231,10 +239,11 @@ async fn cut_off_servers(
         .filter(|server| !server.is_alive)
         .collect();
     if failed.is_empty() {
-        return Ok(Vec::new());
+        return Ok(NO_OBSTACLES);
     }
     let call = ServerCall::TestLinks(datacenter.name.clone());
     let CallOutcome::Links(tests) = local_api.cluster.call(call, Caller::Anonymous).await? else {
+        // Some servers have failed, and it is unknown whether they still run. Block the change.
         return Err(ClusterError::UnknownRequest.into());
     };
     // The `Link::Key` test connects to a server's RPC port. It therefore reaches a running server
@@ -268,6 +277,7 @@ async fn check_leader(api: &Api) -> Result<(), HttpError> {
         .await
     {
         Ok(CallOutcome::Report(report)) if !report.has_leader => ClusterError::NoLeader,
+        // A server that is too old to report its status gets the benefit of the doubt.
         Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(()),
         Err(error) => error,
     };
@@ -329,6 +339,8 @@ async fn carry_out(
 /// repeat the request there, with a token that is valid in that datacenter.
 async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Option<PoolOutcome> {
     let datacenter = api.config.node.datacenter.clone();
+    // The local server has already dealt with the WAN pool, so confine this request to the remote
+    // LAN pool. Only API clients are limited to using `local-only` for lists.
     let call = ServerCall::Keyring(KeyringRequest {
         is_local_only: true,
         ..request.clone()
@@ -352,7 +364,7 @@ async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Opt
     })
 }
 
-fn relay_factor(params: &Params) -> Result<u8, HttpError> {
+fn parse_relay_factor(params: &Params) -> Result<u8, HttpError> {
     let text = params.get("relay-factor");
     if text.is_empty() {
         return Ok(0);
@@ -370,7 +382,8 @@ fn relay_factor(params: &Params) -> Result<u8, HttpError> {
         })
 }
 
-fn local_only(params: &Params, action: KeyAction) -> Result<bool, HttpError> {
+/// Parses the parameter `local-only`, which API clients may set only when they list keys.
+fn parse_local_only(params: &Params, action: KeyAction) -> Result<bool, HttpError> {
     let text = params.get("local-only");
     if text.is_empty() {
         return Ok(false);

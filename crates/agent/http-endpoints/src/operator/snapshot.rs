@@ -34,13 +34,17 @@ use tribune_state::{Index, Key, Refusal, query};
 use crate::kv::audited_keys::ChangedKeys;
 use crate::kv::held;
 
-/// A placeholder for the index at which a snapshot was saved. Reading the archive replaces it.
+/// The index in a `RestoreScope` says when the snapshot was saved, which is unknown until the
+/// archive has been read. `CheckedArchive::read` replaces this placeholder.
 const INDEX_UNKNOWN: Index = Index(0);
 
 /// The HTTP status for a snapshot that is refused during a migration from Consul, if retrying
 /// cannot help. Consul returns 500 for every failed restore, but a 500 would make the migration
 /// send the same archive again.
 const REFUSED_IN_MIGRATION: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
+
+/// The empty prefix, which matches every key.
+const ALL_KEYS: &str = "";
 
 /// Sends a snapshot archive of the cluster's data.
 ///
@@ -101,9 +105,8 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             ));
         }
     };
-    // `read_archive` returns a nested `Result`. The outer one fails if too many restores are in
-    // progress, and the inner one if the uploaded archive is invalid.
-    let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await??;
+    let archive_or_invalid = read_archive(&api, call.body, scope.clone()).await?;
+    let (checked, _permit) = archive_or_invalid?;
     let mut locked_keys = Vec::new();
     if let RestoreScope::Keys(prefix) = scope {
         locked_keys = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
@@ -112,6 +115,7 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         // rule, so ask the servers whether they would allow one.
         let push = query::kv_trial(DryRunRequest::Push { prefix, cas: None });
         let trial = api.cluster.read(push, Read::of(&call.caller)).await;
+        // Only a conflict means that a rollout is under way, so other outcomes are ignored.
         if let Ok(Err(Refusal::Conflict(message))) = trial.as_deref() {
             return Err(HttpError::new(StatusCode::CONFLICT, message.clone()));
         }
@@ -152,8 +156,9 @@ async fn origin_warning(api: &Api, report: &RestoreReport) -> Option<String> {
 /// Reads and validates the snapshot archive in a request body. The returned permit limits the
 /// number of concurrent restores.
 ///
-/// The inner error means that the archive is unreadable or invalid. The outer error means that too
-/// many restores are in progress, or that the task that reads the archive has panicked.
+/// The inner error means that the archive is unreadable or invalid. It is kept apart because a
+/// migration gets a special HTTP status for it. The outer error means that too many restores are in
+/// progress, or that the task that reads the archive has panicked.
 async fn read_archive(
     api: &Api,
     body: RequestBody,
@@ -189,23 +194,22 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     };
     let is_keys_only = matches!(scope, RestoreScope::Keys(_));
     let replaced_prefix = replaced_prefix(&scope);
-    let logged_prefix = match &scope {
-        RestoreScope::Keys(prefix) => Some(prefix.to_string()),
-        _ => None,
-    };
+    let logged_prefix = logged_prefix(&scope);
     let above = parse_above(&call)?;
-    // The `migrate` command sets the parameter `standby`. The restore is then refused unless the
+    // Only the `migrate` command sets the parameter `standby`. It makes the restore fail unless the
     // cluster is in standby, the mode in which it accepts no writes other than restores.
     let is_migration = call.params.is_on("standby");
 
-    let read = read_archive(&api, call.body, scope).await?;
-    let (mut checked, _permit) = read.map_err(|error| archive_error(error, is_migration))?;
+    let archive_or_invalid = read_archive(&api, call.body, scope).await?;
+    let (mut checked, _permit) =
+        archive_or_invalid.map_err(|error| archive_error(error, is_migration))?;
     checked
         .continue_above(above)
         .map_err(|error| HttpError::bad(error.to_string()))?;
     checked.needs_standby = is_migration;
-    let mut warning = origin_warning(&api, &checked.report).await;
-    if let Some(warning) = &warning {
+
+    let origin_warning = origin_warning(&api, &checked.report).await;
+    if let Some(warning) = &origin_warning {
         tracing::warn!(client = %call.transfer.client, "starting a restore, but {warning}");
     }
     if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
@@ -213,7 +217,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     }
 
     let saves_backup_first = !is_keys_only && !call.params.is_off("save");
-    let audited_keys = match &replaced_prefix {
+    let changed_keys = match &replaced_prefix {
         Some(prefix) => Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await),
         None => None,
     };
@@ -225,10 +229,10 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
             saves_backup_first,
         )
         .await;
-    // Add the changed keys to the audit log before checking whether the restore has succeeded. Even
-    // a failed restore may have changed some keys.
-    if let Some(audited_keys) = audited_keys {
-        audited_keys.name(&api).await;
+    // `name` lists the changed keys in the audit log. Do that before checking whether the restore
+    // has succeeded, because even a failed restore may have changed some keys.
+    if let Some(changed_keys) = changed_keys {
+        changed_keys.name(&api).await;
     }
     let mut report = report.map_err(|error| restore_error(&error, is_migration))?;
 
@@ -237,9 +241,10 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         report.held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
     }
 
-    // Tell the agents of the restored datacenter to register their services again.
-    let needs_resync = !is_keys_only;
-    if needs_resync && api.membership.is_remote {
+    // After a full or ACL restore, tell the agents to register their services again. If the request
+    // has `?dc=`, `api` stands for that other datacenter. Its agents are not in our gossip pool, so
+    // one of its servers has to send the event.
+    if !is_keys_only && api.membership.is_remote {
         let announce = ServerCall::SendEvent {
             name: resync::EVENT.into(),
             payload: Vec::new(),
@@ -247,18 +252,19 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         // A failure can be ignored, because the agents also register their services again at their
         // next full sync.
         let _ = api.cluster.call(announce, call.caller.clone()).await;
-    } else if needs_resync {
+    } else if !is_keys_only {
         resync::announce(&api.membership.lan, api.local.clone()).await;
     }
 
     let client = call.transfer.client;
     tracing::info!(%client, index = report.index, prefix = logged_prefix, "restored a snapshot");
     log_left_out(&report);
-    if report.is_in_standby {
+    let warning = if report.is_in_standby {
         tracing::warn!(%client, "a snapshot was restored, but {STANDBY_WARNING}");
-        let earlier = warning.map(|text| format!("{text}; ")).unwrap_or_default();
-        warning = Some(earlier + STANDBY_WARNING);
-    }
+        Some(with_standby_warning(origin_warning))
+    } else {
+        origin_warning
+    };
     let wants_report = call.params.is_on("report");
     let reply = if wants_report {
         Reply::json(&report, api.layout(&call.params))
@@ -268,11 +274,27 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     Ok(with_optional_warning(reply, warning))
 }
 
+/// Adds to `origin_warning` that the restored cluster is in standby, and so rejects writes.
+fn with_standby_warning(origin_warning: Option<String>) -> String {
+    let start = origin_warning
+        .map(|text| format!("{text}; "))
+        .unwrap_or_default();
+    start + STANDBY_WARNING
+}
+
+/// Returns the prefix to name in the agent's log, if a restore is limited to the keys under one.
+fn logged_prefix(scope: &RestoreScope) -> Option<String> {
+    match scope {
+        RestoreScope::Keys(prefix) => Some(prefix.to_string()),
+        _ => None,
+    }
+}
+
 /// Returns the prefix of the keys that a restore replaces, or `None` if it replaces no keys.
 fn replaced_prefix(scope: &RestoreScope) -> Option<Key> {
     match scope {
         RestoreScope::Keys(prefix) => Some(prefix.clone()),
-        RestoreScope::All(_) => Some(Key::from("")),
+        RestoreScope::All(_) => Some(Key::from(ALL_KEYS)),
         RestoreScope::Acl(_) => None,
     }
 }

@@ -80,13 +80,15 @@ pub struct LanPool {
     /// Consul's data.
     pub(crate) answers_consul_agents: watch::Sender<bool>,
     /// True if this server's cluster has taken over from Consul's servers, and all other servers of
-    /// the cluster are alive in the gossip pool.
+    /// the cluster are alive in the gossip pool. `consul_agents::follow_pool` sets it.
     ///
     /// `retry_join` is paused while this is true, because it may still list the old Consul servers.
     /// If they were restarted to roll the migration back, a join would pull them into the pool
     /// before their data is restored.
     pub(crate) is_settled: watch::Sender<bool>,
+    /// The Consul agents whose requests this server has refused recently.
     pub refused: refused_agents::RefusedAgents,
+    /// The addresses of the Consul agents that have successfully called this server.
     pub served: ServedAgents,
 }
 
@@ -186,69 +188,83 @@ impl LanPool {
     }
 
     async fn join_until_given_up(&self, config: &JoinConfig, datacenter: &str) -> Failure {
-        let join_targets = &config.agents;
-        let interval = config.retry_interval;
-        let retry_max = config.retry_max;
         let Some(gossip) = &self.gossip else {
             return pending().await;
         };
+        let interval = config.retry_interval;
         let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
         let loss_message = format!("no other server of datacenter {datacenter:?} answers");
 
-        // The entries of `retry_join` that have not turned out to be this agent itself.
-        let others: SortedSet<&str> = join_targets.iter().map(String::as_str).collect();
-        let others = &Mutex::new(others);
+        let other_agents: SortedSet<&str> = config.agents.iter().map(String::as_str).collect();
+        let other_agents = &Mutex::new(other_agents);
         let join = |agent| {
-            let answered = move |names: Vec<NodeName>| {
-                let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
-                // No names mean that this `retry_join` address leads to this agent itself.
-                let is_this_agent = names.is_empty();
-                if is_this_agent {
-                    let was_listed = others.remove(agent);
-                    if was_listed && others.is_empty() && !self.knew_other_agents() {
-                        // There is nobody to join, so record that the member list is complete.
-                        gossip.mark_alone();
-                    }
-                }
-                self.record_answer(names);
+            let on_answer = move |names: Vec<NodeName>| {
+                self.record_retry_join_answer(gossip, other_agents, agent, names);
             };
             keep_joining_agent(
                 gossip,
                 agent,
                 interval,
                 &has_server,
-                Box::new(answered),
+                Box::new(on_answer),
                 &loss_message,
             )
         };
         let joins = consul_agents::join_until_settled(self, || {
-            join_all(join_targets.iter().map(|agent| join(agent)))
+            join_all(config.agents.iter().map(|agent| join(agent)))
         });
-
-        // Completes after `retry_max` intervals, but only if no agent has answered by then.
-        let give_up = async {
-            sleep(interval.saturating_mul(retry_max)).await;
-            let retries_forever = retry_max == 0;
-            if retries_forever || join_targets.is_empty() || self.has_joined() {
-                pending::<()>().await;
-            }
-        };
-        // Joins the agents known from before a restart, then keeps their list on disk. Never ends.
-        let rejoins = async {
-            remembered_agents::rejoin(gossip, self.data_dir.clone(), interval).await;
-            remembered_agents::record(self.watch(), &self.name, self.data_dir.clone()).await;
-            pending::<()>().await;
-        };
+        let rejoins = self.rejoin_and_remember(gossip, interval);
         tokio::select! {
             // This branch keeps the attempts to join the pool running, and never completes.
             _ = async { tokio::join!(joins, rejoins) } => {}
-            () = give_up => {}
+            () = self.await_giving_up(config) => {}
         }
+        let retry_max = config.retry_max;
         format!("no address in retry_join answered within retry_max = {retry_max} intervals").into()
     }
 
+    /// Records that `agent`, an entry of `retry_join`, has answered. `names` lists who answered,
+    /// and is empty if the entry leads to this agent itself. That counts as an answer too.
+    ///
+    /// `other_agents` holds the entries that have not turned out to be this agent. If none remains,
+    /// and no agent is remembered from before a restart, this agent knows that it is alone.
+    fn record_retry_join_answer(
+        &self,
+        gossip: &Gossip,
+        other_agents: &Mutex<SortedSet<&str>>,
+        agent: &str,
+        names: Vec<NodeName>,
+    ) {
+        let mut other_agents = other_agents.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_this_agent = names.is_empty();
+        if is_this_agent {
+            let was_last_entry = other_agents.remove(agent) && other_agents.is_empty();
+            if was_last_entry && !self.knew_other_agents() {
+                gossip.mark_alone();
+            }
+        }
+        self.record_answer(names);
+    }
+
+    /// Joins the agents known from before a restart, then keeps their list on disk. Never returns.
+    async fn rejoin_and_remember(&self, gossip: &Gossip, interval: Duration) {
+        remembered_agents::rejoin(gossip, self.data_dir.clone(), interval).await;
+        remembered_agents::record(self.watch(), &self.name, self.data_dir.clone()).await;
+        pending::<()>().await;
+    }
+
+    /// Returns after `retry_max` intervals if no address in `retry_join` has answered by then.
+    /// Otherwise there is no reason to give up, and this never returns.
+    async fn await_giving_up(&self, config: &JoinConfig) {
+        sleep(config.retry_interval.saturating_mul(config.retry_max)).await;
+        let retries_forever = config.retry_max == 0;
+        if retries_forever || config.agents.is_empty() || self.has_answer_or_other_member() {
+            pending::<()>().await;
+        }
+    }
+
     /// True if a join has been answered, or the gossip pool has a member besides this agent.
-    fn has_joined(&self) -> bool {
+    fn has_answer_or_other_member(&self) -> bool {
         *self.has_answer.borrow() || self.members.borrow().len() > 1
     }
 
@@ -398,6 +414,7 @@ impl LanPool {
     pub async fn join(&self, address: SocketAddr) -> Result<(), JoinError> {
         let gossip = self.gossip.as_ref().ok_or(JoinError::NoLanPool)?;
         let Some(name) = join_one(gossip, address).await? else {
+            // The address is this agent's own, so nobody was joined.
             return Ok(());
         };
         let different_clusters =

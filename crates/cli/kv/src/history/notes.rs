@@ -3,9 +3,9 @@
 //!   probably wants an older state. `undo_note` suggests an index for that.
 //! - The history has dropped the middle of a *burst*: many changes to a key in quick succession.
 //!
-//! Versions are listed newest first. Reading the keys at a change's index shows them with that
-//! change, and at the index minus one without it. A version has no `time` if the history has
-//! dropped the change that wrote it, and is `missing` if its value is gone.
+//! An index can name a *change*, or a *state*: the keys as of that index, with all changes up to
+//! it. Versions are listed newest first. A version has no `time` if the history has dropped the
+//! change that wrote it, and is `missing` if its value is gone.
 //!
 //! Invariant: a request that is made only for a note never makes a command fail.
 
@@ -22,9 +22,14 @@ use crate::requests::{KV, Params, Requests};
 const BURST_KEPT: usize = 5;
 /// How many of the newest history entries are searched for gaps and for an earlier `kv undo`.
 const RECENT_MAX: usize = 100;
-/// How many changes `further_back` examines in search of an older state of the keys that it can
-/// suggest for `kv undo -index`.
+/// How many changes `unseen_older_state` examines in search of an older state of the keys that it
+/// can suggest for `kv undo -index`.
 const STEPS_BACK_MAX: usize = 16;
+
+/// Returns the index at which the keys are as they were just before the change at `change_index`.
+fn state_before(change_index: u64) -> u64 {
+    change_index - 1
+}
 
 /// The history of a key or a prefix.
 pub(crate) struct KeyHistory<'a> {
@@ -60,11 +65,12 @@ impl KeyHistory<'_> {
     /// back.
     pub fn undo_note(&self, versions: &[KeyVersion]) -> Option<String> {
         let last = versions.first()?;
-        let (what, restored_index) = if let Some(index) = index_in_undo_reason(&last.reason) {
+        let (what, restored_state) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
-            // A `kv undo` without `-index` restores the state just before the preceding change.
-            ("was an undo", self.index_before_change(last.index - 1))
+            // A `kv undo` without `-index` goes one change back from the state that it finds.
+            let undone_state = state_before(last.index);
+            ("was an undo", self.previous_state(undone_state))
         } else if last.reason.is_empty() {
             // `kv undo` always records a reason, so a change without one is not an undo.
             return None;
@@ -77,10 +83,11 @@ impl KeyHistory<'_> {
                 .iter()
                 .take_while(|version| version.index == last.index)
                 .find(|version| !version.deleted)?;
-            let index = self.restored_index(&written.key)?;
+            let index = self.restored_state(&written.key)?;
             ("restored earlier values, as an undo does", Some(index))
         };
-        let suggested_index = restored_index.and_then(|index| self.further_back(index, last.index));
+        let suggested_index =
+            restored_state.and_then(|state| self.unseen_older_state(state, last.index));
         let advice = match suggested_index {
             Some(index) => format!("pass -index={index}, or another index from"),
             None => "pass -index with an index from".to_owned(),
@@ -91,35 +98,35 @@ impl KeyHistory<'_> {
         ))
     }
 
-    /// Finds an index before `index` to suggest for `kv undo -index`, for a user who has already
-    /// made the undo at `undo_index`. It skips the indexes at which the keys had the same values as
-    /// just before or just after that undo, because the user has seen those two states.
-    fn further_back(&self, index: u64, undo_index: u64) -> Option<u64> {
+    /// Finds a state to suggest for `kv undo -index`, older than the `restored_state` to which the
+    /// undo at `undo_index` has already returned. It skips states with the same values as just
+    /// before or just after that undo, because the user has seen those.
+    fn unseen_older_state(&self, restored_state: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
             // If the diff cannot be read, assume that the keys differ. Otherwise failing requests
             // would rule out every index, and the user would get no suggestion.
             changes.map_or(true, |changes| !changes.is_empty())
         };
-        let before_undo = undo_index - 1;
-        let first = self.index_before_change(index);
-        let earlier = std::iter::successors(first, |index| self.index_before_change(*index));
-        earlier
+        let before_undo = state_before(undo_index);
+        let step_back = |state: &u64| self.previous_state(*state);
+        std::iter::successors(self.previous_state(restored_state), step_back)
             .take(STEPS_BACK_MAX)
-            .find(|from| differs(*from, before_undo) && differs(*from, undo_index))
+            .find(|state| differs(*state, before_undo) && differs(*state, undo_index))
     }
 
-    /// Finds the newest change whose index is at most `index`, and returns that change's index
-    /// minus one. Reading the keys at the returned index shows them without that change.
-    fn index_before_change(&self, index: u64) -> Option<u64> {
-        let before = index.saturating_add(1).to_string();
+    /// Goes one change back from `state`: finds the newest change that is part of it, and returns
+    /// the state before that change. Returns `None` if the history no longer has the change.
+    fn previous_state(&self, state: u64) -> Option<u64> {
+        // The parameter `before` is exclusive, but a change at `state` itself must be found too.
+        let before = state.saturating_add(1).to_string();
         let (found, _) = self
             .versions(vec![("limit", "1".to_owned()), ("before", before)])
             .ok()?;
         found
             .first()
             .filter(|change| change.time.is_some())
-            .map(|change| change.index - 1)
+            .map(|change| state_before(change.index))
     }
 
     /// Returns the index of the earlier state into which the newest change has put all keys back,
@@ -127,7 +134,7 @@ impl KeyHistory<'_> {
     ///
     /// `key` must be one of the keys that the newest change wrote. Its history provides the
     /// candidate: the last time that it had its current value.
-    fn restored_index(&self, key: &str) -> Option<u64> {
+    fn restored_state(&self, key: &str) -> Option<u64> {
         let only_this_key = vec![("recurse", "false".to_owned())];
         let key_history = KeyHistory {
             requests: self.requests,
@@ -147,7 +154,7 @@ impl KeyHistory<'_> {
         let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
         // `key` had its current value until the write `replacement`, so an undo may have restored
         // the state just before that write.
-        let index = replacement.index - 1;
+        let index = state_before(replacement.index);
         let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
         differences.is_empty().then_some(index)
     }
@@ -169,8 +176,8 @@ fn index_in_undo_reason(reason: &str) -> Option<u64> {
     reason.strip_prefix(UNDO_TO_INDEX_REASON)?.parse().ok()
 }
 
-/// If `version` marks a gap of dropped writes in its key's history, returns the version of that key
-/// right before the gap.
+/// If `version` marks a gap of dropped writes in its key's history, returns the first change of
+/// that burst, which is listed right before the gap.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
@@ -198,24 +205,33 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
         let newer_indexes = newer_by_key.entry(&version.key).or_default();
         let is_in_diff = match from {
             Some(from) => version.index > from,
-            None => {
-                // The diff shows only the newest write, so only a burst of changes that ends with
-                // that write matters. Its gap is in the same key, at most `BURST_KEPT` versions
-                // earlier.
-                newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
-            }
+            None => is_in_last_burst(newer_indexes, newest_index),
         };
         if is_in_diff && let Some(start) = burst_start(versions, version) {
-            notes.push(format!(
-                "A burst of changes to {} was shortened: the values from index {} to {} were \
-                 dropped. For the state before the burst, pass -index={}",
-                version.key,
-                start.index,
-                version.index - 1,
-                start.index - 1
-            ));
+            notes.push(burst_note(start, version));
         }
         newer_indexes.push(version.index);
     }
     notes
+}
+
+/// Returns true if a version of a key could be the gap of a burst that ends with the newest write.
+/// That write must have changed the same key, at most `BURST_KEPT` versions later. `newer_indexes`
+/// lists the key's later versions, newest first.
+fn is_in_last_burst(newer_indexes: &[u64], newest_index: Option<u64>) -> bool {
+    let has_newest_write = newer_indexes.first().copied() == newest_index;
+    has_newest_write && newer_indexes.len() <= BURST_KEPT
+}
+
+/// Describes the gap between `start`, the first change of a burst, and `gap_end`, its last dropped
+/// write. The state before the burst is the one that does not include `start`.
+fn burst_note(start: &KeyVersion, gap_end: &KeyVersion) -> String {
+    format!(
+        "A burst of changes to {} was shortened: the values from index {} to {} were dropped. For \
+         the state before the burst, pass -index={}",
+        gap_end.key,
+        start.index,
+        state_before(gap_end.index),
+        state_before(start.index)
+    )
 }

@@ -145,12 +145,12 @@ pub(super) async fn run(
     } = job;
     // True once this process has sent the program a signal. `wait_for_end` then also waits for the
     // processes that the program has started.
-    let was_signalled = Cell::new(false);
+    let has_sent_signal = Cell::new(false);
     let send = |signal| {
-        was_signalled.set(true);
+        has_sent_signal.set(true);
         processes.send(signal);
     };
-    let mut ended = pin!(wait_for_end(&mut child, &processes, &was_signalled));
+    let mut ended = pin!(wait_for_end(&mut child, &processes, &has_sent_signal));
     let mut reaping = pin!(adoption.reap_orphans(pid));
     let mut lost = pin!(lost);
     let mut is_lost = false;
@@ -159,6 +159,7 @@ pub(super) async fn run(
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
         tokio::select! {
+            // Signals come first, so that `has_sent_signal` is set before `wait_for_end` reads it.
             biased;
             signal = signals.next_any() => {
                 if [Signal::INT, Signal::TERM].contains(&signal) {
@@ -172,11 +173,9 @@ pub(super) async fn run(
                 processes.include_detached(&adoption);
                 send(Signal::TERM);
                 is_lost = true;
-                // The program gets some time between SIGTERM and SIGKILL, but only until the lock's
-                // deadline. If this process was suspended, that deadline may have passed already,
-                // and someone else may hold the lock.
-                let time_left = deadline().saturating_sub(since_boot());
-                kill_at = Some(Instant::now() + time_left.min(STOP_TIME_AFTER_LOSS));
+                // The loss of the lock replaces a kill time that SIGINT or SIGTERM has set, even an
+                // earlier one. The new time still respects the lock's deadline.
+                kill_at = Some(kill_time_after_loss(deadline()));
             }
             () = sleep_until_or_forever(kill_at) => {
                 // SIGKILL is repeated until all of the program's processes have ended.
@@ -201,6 +200,14 @@ pub(super) async fn run(
         end_from_status(status, &deadline)
     };
     (end, interrupt)
+}
+
+/// Returns when to send SIGKILL to a program whose lock has just been lost. It gets some time after
+/// SIGTERM, but only until the lock's `deadline`. If this process was suspended, that deadline may
+/// have passed already, and someone else may hold the lock.
+fn kill_time_after_loss(deadline: Duration) -> Instant {
+    let time_left = deadline.saturating_sub(since_boot());
+    Instant::now() + time_left.min(STOP_TIME_AFTER_LOSS)
 }
 
 /// Says how the program ended, in the case that this process has not noticed a loss of the lock.
@@ -233,31 +240,31 @@ async fn sleep_until_or_forever(wake_at: Option<Instant>) {
 async fn wait_for_end(
     child: &mut Child,
     processes: &Processes,
-    was_signalled: &Cell<bool>,
+    has_sent_signal: &Cell<bool>,
 ) -> (io::Result<ExitStatus>, Option<Interrupt>) {
     let status = child.wait().await;
     if processes.shares_interrupts() {
         // We may see the program exit before we see our own SIGINT from the same Ctrl-C. Pause
-        // briefly, so that `run` handles that signal first and sets `was_signalled`.
+        // briefly, so that `run` handles that signal first and sets `has_sent_signal`.
         sleep(POLL_INTERVAL).await;
     }
-    let interrupt_to_pass_on = status
-        .as_ref()
-        .ok()
-        .and_then(|status| processes.interrupt(*status));
-    let got_unseen_interrupt = status
-        .as_ref()
-        .is_ok_and(|status| processes.was_interrupted(*status));
-    // A Ctrl-C that only the program received gets the same time limit as one that this process
-    // receives: the processes that the program has left behind are killed after `STOP_TIME_MAX`.
-    if got_unseen_interrupt && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
-        was_signalled.set(true);
-        processes.send(Signal::KILL);
+    let exit_status = status.as_ref().ok().copied();
+    // A Ctrl-C is passed on only if the signal itself has killed the program. Read this before
+    // `ended`, which takes the terminal back from the program.
+    let interrupt_to_pass_on = exit_status.and_then(|status| processes.interrupt(status));
+    // For cleaning up, a looser test is enough, which also accepts an exit code such as 130.
+    if exit_status.is_some_and(|status| processes.was_interrupted(status)) {
+        // The processes that the program has left behind get the same time as after a SIGINT.
+        let have_ended = timeout(STOP_TIME_MAX, processes.ended()).await.is_ok();
+        if !have_ended {
+            has_sent_signal.set(true);
+            processes.send(Signal::KILL);
+        }
     }
-    // After a signal, the processes that the program has started may still be cleaning up, so wait
-    // for them too. A program in the terminal's foreground may have received a Ctrl-C that we know
-    // nothing about.
-    if was_signalled.get() || processes.hides_interrupts() {
+    // After a signal, the program's other processes may still be cleaning up, so wait for them too.
+    // A program in the terminal's foreground may have handled a Ctrl-C and then exited normally, so
+    // its processes are awaited in any case. This wait has no time limit of its own.
+    if has_sent_signal.get() || processes.hides_interrupts() {
         processes.ended().await;
     }
     (status, interrupt_to_pass_on)

@@ -110,6 +110,9 @@ left out.
     ..Command::FOR_SERVERS
 };
 
+/// Tells `wait_for_nodes` to wait for the newest values, instead of those of a particular write.
+const NEWEST_VALUES: Option<Written> = None;
+
 fn prefix_and_directory(flags: &Parsed) -> Result<(String, &Path), Failure> {
     match flags.words.as_slice() {
         [prefix, folder] if !prefix.is_empty() && !folder.is_empty() => {
@@ -152,6 +155,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (mut keys, read_index) = read_keys(&requests, &prefix)?;
     print_left_out(console, "Hidden", hidden);
     let deletes = flags.bool("delete");
+    // Note this before `remove_locked`: a directory is not empty just because its keys are locked.
     let has_files = !values.is_empty();
     let locked = remove_locked(&mut keys, &mut values, deletes);
     print_left_out(console, "Of a session", locked);
@@ -161,7 +165,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 
     let mut query = push_params(flags);
-    let supports_cas = dry_run(flags, &requests, &prefix, &query, &edits)?;
+    let supports_cas = validate_and_detect_cas(flags, &requests, &prefix, &query, &edits)?;
     // `cas` makes the write fail if any key below the prefix has changed since we read it.
     if supports_cas {
         query.push(("cas", read_index.to_string()));
@@ -171,36 +175,56 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         show_keys_without_file(console, &values, &keys);
     }
 
-    let mut pushed = None;
+    let is_dry_run = flags.bool("dry-run");
     if edits.is_empty() {
         console.line("No differences");
-    } else if !flags.bool("dry-run") {
-        let question = format!("Write {}?", count(edits.len(), "key"));
-        confirm(console, flags, &question)?;
-        // A concurrent change to another key below the prefix normally fails the write, because it
-        // outdates the diff that the user has confirmed. With `-yes` and without `-delete` it
-        // cannot matter: nobody has confirmed a diff, and only keys with a local file are written.
-        let tolerates_other_changes = flags.bool("yes") && !deletes;
-        let edits_for_all_files = || {
-            values
-                .keys()
-                .map(|name| edit_for(&prefix, name, &values, &keys))
-                .collect()
-        };
-        let fallback = tolerates_other_changes.then_some(edits_for_all_files);
-        let written = send(&requests, &prefix, &edits, query, fallback)?;
-        if is_staged(flags) {
-            return follow_staged_push(console, flags, &requests, &prefix, written, values);
+        if is_dry_run {
+            return Ok(());
         }
-        let key_count = count(written.keys, "key");
-        console.line(&format!("Wrote {key_count} at index {}", written.index));
-        pushed = Some(written);
+        // Nothing is written, or staged. The nodes may still lack the values of an earlier write.
+        return wait_if_asked(console, flags, &requests, &prefix, NEWEST_VALUES, values);
     }
-    if flags.bool("wait") && !flags.bool("dry-run") {
-        wait_for_nodes(console, flags, &requests, &prefix, pushed)?;
-        require_keys_match(&requests, &prefix, values, deletes)?;
+    if is_dry_run {
+        return Ok(());
     }
-    Ok(())
+
+    let question = format!("Write {}?", count(edits.len(), "key"));
+    confirm(console, flags, &question)?;
+    // A concurrent change to another key below the prefix normally fails the write, because it
+    // outdates the diff that the user has confirmed. With `-yes` and without `-delete` it cannot
+    // matter: nobody has confirmed a diff, and only keys with a local file are written.
+    let tolerates_other_changes = flags.bool("yes") && !deletes;
+    let edits_for_all_files = || {
+        values
+            .keys()
+            .map(|name| edit_for(&prefix, name, &values, &keys))
+            .collect()
+    };
+    let fallback = tolerates_other_changes.then_some(edits_for_all_files);
+    let written = send(&requests, &prefix, &edits, query, fallback)?;
+    if is_staged(flags) {
+        return follow_staged_push(console, flags, &requests, &prefix, written, values);
+    }
+    let key_count = count(written.keys, "key");
+    console.line(&format!("Wrote {key_count} at index {}", written.index));
+    wait_if_asked(console, flags, &requests, &prefix, Some(written), values)
+}
+
+/// With `-wait`, waits until the nodes have the values from `written`, and then checks that the
+/// stored keys still match `values`, the contents of the directory.
+fn wait_if_asked(
+    console: &mut Console,
+    flags: &Parsed,
+    requests: &Requests,
+    prefix: &str,
+    written: Option<Written>,
+    values: Files,
+) -> Result<(), Failure> {
+    if !flags.bool("wait") {
+        return Ok(());
+    }
+    wait_for_nodes(console, flags, requests, prefix, written)?;
+    require_keys_match(requests, prefix, values, flags.bool("delete"))
 }
 
 /// Reads the directory `root`. Returns the values to write, and the names of the hidden files that
@@ -232,7 +256,7 @@ fn push_params(flags: &Parsed) -> Params {
 /// Asks the servers to validate `edits` without writing them, so that the user is not asked to
 /// confirm a write that the servers would refuse. Returns false if the servers are too old to
 /// support dry runs, and hence the `cas` parameter.
-fn dry_run(
+fn validate_and_detect_cas(
     flags: &Parsed,
     requests: &Requests,
     prefix: &str,
@@ -269,8 +293,8 @@ fn follow_staged_push(
     }
     steps::follow(console, requests, prefix, push_id)?;
     if flags.bool("all-datacenters") {
-        let written = None;
-        wait_for_nodes(console, flags, requests, prefix, written)?;
+        // The keys were written by the push's last step, so `begun` does not have their index.
+        wait_for_nodes(console, flags, requests, prefix, NEWEST_VALUES)?;
     }
     require_keys_match(requests, prefix, values, flags.bool("delete"))
 }
@@ -356,12 +380,13 @@ fn wait_for_nodes(
 }
 
 /// Writes `edits` atomically. If `query` has a `cas` parameter, the write fails when someone else
-/// has changed any key below `prefix` in the meantime.
+/// has changed any key below `prefix` in the meantime. That also protects the keys of unchanged
+/// files, without uploading them.
 ///
 /// A caller that cares only about the keys for its own files passes `fallback`, which builds an
-/// edit for every file, even an unchanged one. After a conflict, the write is retried once with
-/// those edits and without `cas`. Each edit carries the index at which its key was last modified,
-/// so the retry still fails if one of those keys has changed.
+/// edit for every file. After a conflict, the write is retried once with those edits and without
+/// `cas`. Each edit carries the index at which its key was last modified, so the retry still fails
+/// if the key of any file has changed.
 fn send(
     requests: &Requests,
     prefix: &str,
@@ -544,6 +569,8 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if keys.is_empty() {
         return Err(failure(format!("No key exists below: {prefix}")));
     }
+    // The servers leave out the keys that the token may not read. `-delete` would take those keys
+    // for deleted, and remove their files.
     if flags.bool("delete") {
         requests.require_read(&prefix)?;
     }

@@ -106,6 +106,9 @@ enum RunError {
     TooLarge,
 }
 
+/// The values of environment variables, by name.
+type Variables = Files;
+
 /// The running child program.
 struct Program {
     child: Child,
@@ -138,13 +141,19 @@ enum AfterUpdate {
     Exit,
 }
 
+/// The values for `Runner::variables` and `Runner::held` that result from the latest keys.
+struct NewValues {
+    variables: Variables,
+    held: HashMap<String, HeldKeys>,
+}
+
 /// Keeps the child program running with the latest values of the keys.
 struct Runner<'a> {
     flags: &'a Parsed,
     /// Watches the keys under the prefixes.
     inputs: Inputs,
-    /// One status for each KV prefix given with `-prefix`. It tells the local agent which values of
-    /// those keys the child program is running with.
+    /// One status for each KV prefix, in the order of the `-prefix` flags. It tells the local agent
+    /// which values of those keys the child program is running with.
     statuses: Vec<SyncStatus>,
     /// The signal that announces a change to the child program. `None` means to restart it instead.
     change_signal: Option<Signal>,
@@ -153,7 +162,7 @@ struct Runner<'a> {
     program: Option<Program>,
     /// The environment variables, by name, with which the child program was last started or for
     /// which it was last sent the signal from `-signal`.
-    variables: Files,
+    variables: Variables,
     /// For each prefix, the names of the keys from which `variables` was computed, and the cluster
     /// that they came from. They tell a deleted key from one that a rebuilt cluster has lost.
     held: HashMap<String, HeldKeys>,
@@ -204,7 +213,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         change_signal,
         stop_timeout,
         program: None,
-        variables: Files::new(),
+        variables: Variables::new(),
         held: HashMap::new(),
         is_on_trial: false,
         interrupt: None,
@@ -245,10 +254,11 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return Ending::without_program_failure(Err(failure)),
         };
-        // Changes of the keys are not handled before this time, so that frequent writes do not
-        // restart the program constantly. A new program's trial ends at the same time.
-        let mut next_update_at = Instant::now();
-        // True once the program was told to stop, by a forwarded signal or by the terminal.
+        // The end of the `interval` after the last update. Changes of the keys wait until then, so
+        // that frequent writes do not restart the program constantly. So does a new program's
+        // trial.
+        let mut interval_ends_at = Instant::now();
+        // True once the program was told to stop, by a forwarded signal.
         let mut is_ending = false;
         loop {
             reporter.set(self.reported());
@@ -264,7 +274,7 @@ impl Runner<'_> {
             let follows_keys = !is_ending && !keeps_first_values;
             let program_exited = async { program.as_mut()?.child.wait().await.ok() };
             let keys_changed = async {
-                sleep_until(next_update_at).await;
+                sleep_until(interval_ends_at).await;
                 inputs.changed().await;
             };
             tokio::select! {
@@ -278,20 +288,12 @@ impl Runner<'_> {
                 }
                 // This branch is disabled while no program runs.
                 Some(status) = program_exited => {
-                    let processes = self.program.as_ref().map(|program| &program.processes);
-                    is_ending |= processes.is_some_and(|group| group.was_interrupted(status));
-                    self.interrupt = processes.and_then(|group| group.interrupt(status));
-                    self.stop().await;
-                    // Even a successful exit is recorded as a failure, because nothing uses the
-                    // values any more. Otherwise `kv applied` would still count this node as up to
-                    // date.
-                    self.record_fatal_failure(&format!("the program has exited ({status})"));
-                    let has_failed = !is_ending && !status.success();
-                    return Ending { result: exit(status), has_failed };
+                    return self.end_after_exit(status, is_ending).await;
                 }
-                // The program has survived its first `interval`. This branch comes before the next
-                // one, so that a steady stream of changes cannot keep us from reporting success.
-                () = sleep_until(next_update_at), if *is_on_trial => self.record_applied(),
+                // The program has survived its trial. This branch comes before the next one, so no
+                // update runs during a trial, and a steady stream of changes cannot keep us from
+                // reporting success.
+                () = sleep_until(interval_ends_at), if *is_on_trial => self.record_applied(),
                 () = keys_changed, if follows_keys => {
                     match self.update(console, &mut signals).await {
                         Ok(AfterUpdate::Continue) => {}
@@ -303,10 +305,29 @@ impl Runner<'_> {
                         }
                     }
                     if self.program.is_some() {
-                        next_update_at = Instant::now() + interval;
+                        interval_ends_at = Instant::now() + interval;
                     }
                 }
             }
+        }
+    }
+
+    /// Cleans up after the child program has exited, and says how `run` ends. `was_told_to_stop` is
+    /// true if a signal to exit has been forwarded to the program.
+    async fn end_after_exit(&mut self, status: ExitStatus, was_told_to_stop: bool) -> Ending {
+        let processes = self.program.as_ref().map(|program| &program.processes);
+        // An exit code such as 130 suggests a Ctrl-C, which is enough to excuse the exit. The
+        // signal is passed on only if it has really killed the program.
+        let seems_interrupted = processes.is_some_and(|group| group.was_interrupted(status));
+        self.interrupt = processes.and_then(|group| group.interrupt(status));
+        self.stop().await;
+        // Even a successful exit is recorded as a failure, because nothing uses the values any
+        // more. Otherwise `kv applied` would still count this node as up to date.
+        self.record_fatal_failure(&format!("the program has exited ({status})"));
+        let has_failed = !was_told_to_stop && !seems_interrupted && !status.success();
+        Ending {
+            result: exit(status),
+            has_failed,
         }
     }
 
@@ -317,33 +338,8 @@ impl Runner<'_> {
         console: &mut Console,
         signals: &mut Signals,
     ) -> Result<AfterUpdate, RunError> {
-        // `inputs` can also watch services in the catalog, but this command reads only keys.
-        let no_services = BTreeSet::new();
-        if let Some(error) = self.inputs.error(&no_services).cloned() {
-            if error.is_refusal && self.program.is_none() {
-                return Err(RunError::Refused(error.text));
-            }
-            console.error(&format!("Error! {}", error.text));
-            for status in &mut self.statuses {
-                status.failed = error.version();
-                status.error = shortened(&error.text);
-            }
+        let Some(NewValues { variables, held }) = self.read_new_values(console)? else {
             return Ok(AfterUpdate::Continue);
-        }
-        if !self.inputs.is_complete() {
-            return Ok(AfterUpdate::Continue);
-        }
-        let Some(held) = self.held_keys_unless_lost(console) else {
-            return Ok(AfterUpdate::Continue);
-        };
-        let variables = match self.variables_from_keys(console) {
-            Ok(variables) => variables,
-            Err(why) if self.program.is_none() => return Err(why),
-            Err(why) => {
-                console.error(&format!("Error! {why}. The program keeps its variables"));
-                self.record_failure(&why.to_string());
-                return Ok(AfterUpdate::Continue);
-            }
         };
         match (&self.program, self.change_signal) {
             (Some(_), _) if variables == self.variables => {}
@@ -370,6 +366,44 @@ impl Runner<'_> {
         Ok(AfterUpdate::Continue)
     }
 
+    /// Converts the latest keys to environment variables. Returns `None` if they cannot be used
+    /// yet, so that the child program should stay as it is.
+    ///
+    /// Refused access and invalid keys are an `Err`, which ends the command, only before the first
+    /// start of the program. Later they are printed and reported, and the program keeps running.
+    fn read_new_values(&mut self, console: &mut Console) -> Result<Option<NewValues>, RunError> {
+        // `inputs` can also watch services in the catalog, but this command reads only keys.
+        let no_services = BTreeSet::new();
+        if let Some(error) = self.inputs.error(&no_services).cloned() {
+            if error.is_refusal && self.program.is_none() {
+                return Err(RunError::Refused(error.text));
+            }
+            console.error(&format!("Error! {}", error.text));
+            // No keys were read, so the failed version comes from the error and not from the keys.
+            for status in &mut self.statuses {
+                status.failed = error.version();
+                status.error = shortened(&error.text);
+            }
+            return Ok(None);
+        }
+        if !self.inputs.is_complete() {
+            return Ok(None);
+        }
+        let Some(held) = self.held_keys_unless_lost(console) else {
+            return Ok(None);
+        };
+        let variables = match self.variables_from_keys(console) {
+            Ok(variables) => variables,
+            Err(why) if self.program.is_none() => return Err(why),
+            Err(why) => {
+                console.error(&format!("Error! {why}. The program keeps its variables"));
+                self.record_failure(&why.to_string());
+                return Ok(None);
+            }
+        };
+        Ok(Some(NewValues { variables, held }))
+    }
+
     /// Returns the new value for `self.held`, or `None` if a key has vanished and no server
     /// confirms that it was deleted. The cluster may then have lost its data, so the program should
     /// keep its current environment variables.
@@ -385,6 +419,7 @@ impl Runner<'_> {
         // Tell the operator if the cluster seems to have lost a key. The other error,
         // `LostKey::Unconfirmed`, only lasts until a server answers, so it is not printed.
         if let Err(why @ LostKey::Lost(_)) = &held {
+            // `why` ends by asking the operator to restore the keys, which "until then" refers to.
             let why = format!(
                 "{why}. The program keeps its variables until then, or until you restart it"
             );
@@ -433,8 +468,8 @@ impl Runner<'_> {
     }
 
     /// Converts the keys to environment variables. A later prefix overrides an earlier one.
-    fn variables_from_keys(&self, console: &mut Console) -> Result<Files, RunError> {
-        let mut variables = Files::new();
+    fn variables_from_keys(&self, console: &mut Console) -> Result<Variables, RunError> {
+        let mut variables = Variables::new();
         for SyncStatus { prefix, .. } in &self.statuses {
             let mut key_by_variable = BTreeMap::new();
             let Some(input) = self.inputs.keys.get(prefix) else {
@@ -539,7 +574,7 @@ fn variable_name(key: &str) -> String {
         .to_ascii_uppercase()
 }
 
-fn start(words: &[String], variables: &Files) -> io::Result<Program> {
+fn start(words: &[String], variables: &Variables) -> io::Result<Program> {
     let mut command = tokio::process::Command::new(&words[0]);
     command.args(&words[1..]).envs(
         variables

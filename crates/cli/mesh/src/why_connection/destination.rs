@@ -45,14 +45,14 @@ struct Choice<'a> {
     /// A proxy counts as a last resort if an operator has told the mesh to move traffic away from
     /// it ("drained" it). A sidecar also counts as one if its service instance is missing from the
     /// catalog.
-    is_drained: bool,
+    is_last_resort: bool,
 }
 
 impl Choice<'_> {
     /// Says how many proxies get the traffic, and why.
     fn summary(&self) -> String {
         let count = self.callee.healthy.len();
-        let state = if self.is_drained {
+        let state = if self.is_last_resort {
             "drained, as a last resort,"
         } else {
             "healthy"
@@ -71,7 +71,7 @@ enum TargetState {
     Ready(Vec<CheckServiceNode>),
     /// These proxies are healthy, but are only a last resort, for example because an operator has
     /// drained them. They get calls only if no other entry of the failover list is `Ready`.
-    Drained(Vec<CheckServiceNode>),
+    LastResort(Vec<CheckServiceNode>),
     /// The servers of the target's datacenter do not answer, and the string holds the error.
     /// Proxies keep using the target's last known instances.
     Unconfirmed(String),
@@ -112,20 +112,20 @@ fn choose<'a>(
     destination: &str,
     failover: &'a [Target],
 ) -> Result<Choice<'a>, StepError> {
-    let mut first_drained = None;
+    let mut first_last_resort = None;
     let mut first_unconfirmed = None;
     let mut faults = Vec::new();
     for (position, target) in failover.iter().enumerate() {
         let choice = |healthy| Choice {
             callee: Callee { target, healthy },
             is_first: position == 0,
-            is_drained: false,
+            is_last_resort: false,
         };
         match target_state(catalog, target) {
             TargetState::Ready(healthy) => return Ok(choice(healthy)),
-            TargetState::Drained(healthy) => {
-                first_drained.get_or_insert(Choice {
-                    is_drained: true,
+            TargetState::LastResort(healthy) => {
+                first_last_resort.get_or_insert(Choice {
+                    is_last_resort: true,
                     ..choice(healthy)
                 });
             }
@@ -136,7 +136,7 @@ fn choose<'a>(
             TargetState::Failing(why) => faults.push(why),
         }
     }
-    if let Some(choice) = first_drained {
+    if let Some(choice) = first_last_resort {
         return Ok(choice);
     }
     if let Some(target) = first_unconfirmed
@@ -174,35 +174,54 @@ fn target_state(catalog: &Catalog, target: &Target) -> TargetState {
 }
 
 fn read_target_state(catalog: &Catalog, target: &Target) -> Result<TargetState, RequestError> {
-    let source = &target.source;
-    let filter = source.catalog_filter().unwrap_or_default();
-    let mut proxies = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
-    // A sidecar is usable only if the service instance behind it is healthy. Read the instances
-    // without the subset's filter, because their tags or metadata may differ from their sidecars'.
-    let no_filter = "";
-    let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
-    service_health::join_instances(&mut proxies, &behind_sidecars);
-    let usable = service_health::usable(&proxies, source.only_passing);
+    let only_passing = target.source.only_passing;
+    let filter = target.source.catalog_filter().unwrap_or_default();
+    let proxies = read_proxies(catalog, target, &filter)?;
+    let usable = service_health::usable(&proxies, only_passing);
     if usable.is_empty() {
         return Ok(TargetState::Failing(why_no_sidecar(
             catalog, target, &proxies,
         )));
     }
-    let mut behind_gateways = Vec::new();
-    if proxies.iter().any(service_health::is_gateway) {
-        behind_gateways = read_rows(catalog, "/v1/health/service/", target, &filter)?;
-    }
-    // Leave out last-resort proxies, such as drained ones, unless no other proxy is healthy.
-    let mut healthy: Vec<CheckServiceNode> = usable.into_iter().cloned().collect();
-    if !healthy.iter().all(service_health::is_last_resort) {
-        healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
-    }
-    let rank = FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing);
+    let behind_gateways = if proxies.iter().any(service_health::is_gateway) {
+        read_rows(catalog, "/v1/health/service/", target, &filter)?
+    } else {
+        Vec::new()
+    };
+    let healthy = preferred_proxies(usable.into_iter().cloned().collect());
+    let rank = FailoverRank::of(&proxies, Some(&behind_gateways), only_passing);
     Ok(match rank {
         FailoverRank::Normal => TargetState::Ready(healthy),
-        FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::Drained(healthy),
+        // `FailoverRank::of` does not return `Unconfirmed`. Servers that do not answer make the
+        // reads above fail, which `target_state` turns into `TargetState::Unconfirmed`.
+        FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::LastResort(healthy),
+        // This rank means that a terminating gateway runs, but has no healthy instance behind it.
         FailoverRank::Failing => TargetState::Failing(why_no_instance(target, &behind_gateways)),
     })
+}
+
+/// Reads the proxies in front of a target. Each sidecar's health includes that of the service
+/// instance behind it, because the sidecar is of no use without that instance.
+fn read_proxies(
+    catalog: &Catalog,
+    target: &Target,
+    filter: &str,
+) -> Result<Vec<CheckServiceNode>, RequestError> {
+    let mut proxies = read_rows(catalog, "/v1/health/connect/", target, filter)?;
+    // Read the instances without the subset's filter, because their tags or metadata may differ
+    // from their sidecars'.
+    let no_filter = "";
+    let instances = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
+    service_health::join_instances(&mut proxies, &instances);
+    Ok(proxies)
+}
+
+/// Leaves out last-resort proxies, such as drained ones, unless no other proxy is healthy.
+fn preferred_proxies(mut healthy: Vec<CheckServiceNode>) -> Vec<CheckServiceNode> {
+    if !healthy.iter().all(service_health::is_last_resort) {
+        healthy.retain(|proxy| !service_health::is_last_resort(proxy));
+    }
+    healthy
 }
 
 fn read_rows(
@@ -270,6 +289,14 @@ fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
     })
 }
 
+/// The side of a call that a proxy is on.
+#[derive(Clone, Copy)]
+enum Side<'a> {
+    Caller,
+    /// The proxy receives the calls for this target.
+    Callee(&'a Target),
+}
+
 /// Checks the certificates of the proxies on both sides of a call, by connecting to each proxy over
 /// TLS. Returns the client-side TLS configuration, which trusts the mesh's CA, so that later checks
 /// can reuse it.
@@ -286,23 +313,30 @@ pub(super) fn verify(
     } = catalog.get("/v1/connect/ca/roots", "", &[])?;
     let pem: String = roots.into_iter().map(|root| root.root_cert).collect();
     let verifier = Arc::new(Identity::trusting(&trust_domain, &pem));
-    // A called proxy comes with its target, which names the service that its certificate must
-    // identify. A calling proxy has no target.
-    let caller_proxies = callers.iter().take(PROBES_MAX).map(|proxy| (proxy, None));
-    let callee_proxies = callees.iter().flat_map(|Callee { target, healthy }| {
-        healthy
+    let caller_proxies = callers
+        .iter()
+        .take(PROBES_MAX)
+        .map(|proxy| (proxy, Side::Caller));
+    let callee_proxies = callees.iter().flat_map(|callee| {
+        let side = Side::Callee(callee.target);
+        callee
+            .healthy
             .iter()
             .take(PROBES_MAX)
-            .map(|proxy| (proxy, Some(*target)))
+            .map(move |proxy| (proxy, side))
     });
     let mut valid = 0;
     let mut unreachable = 0;
-    for (proxy, target) in caller_proxies.chain(callee_proxies) {
+    for (proxy, side) in caller_proxies.chain(callee_proxies) {
         let address = address_of(proxy);
-        let is_caller = target.is_none();
-        let expected_service = target.map_or(calling_service, |target| &target.source.name);
-        let server_name_prefix = target.map_or("", |target| &target.server_name);
-        let server_name = format!("{server_name_prefix}{trust_domain}");
+        let (expected_service, server_name) = match side {
+            Side::Caller => (calling_service, trust_domain.clone()),
+            // A target's `server_name` lacks its last part, the mesh's trust domain.
+            Side::Callee(target) => (
+                target.source.name.as_str(),
+                format!("{}{trust_domain}", target.server_name),
+            ),
+        };
         let probe = verifier.probe(&address, expected_service, &server_name);
         let why = match catalog.agent.runtime.block_on(probe) {
             Probe::Valid => {
@@ -315,7 +349,7 @@ pub(super) fn verify(
             }
             // Envoy closes the connection if its application is not listening. That is fine for a
             // caller, because an application that only makes calls need not listen.
-            Probe::Closed if is_caller => continue,
+            Probe::Closed if matches!(side, Side::Caller) => continue,
             Probe::Closed => {
                 "it closes the connection, as Envoy does if its application is down".to_owned()
             }
@@ -346,6 +380,8 @@ pub(super) fn dead_application(
 ) -> Option<String> {
     let is_dead = |service: &str, proxy: &CheckServiceNode| {
         let address = address_of(proxy);
+        // A sidecar that is asked for this special TLS server name tries to connect to its
+        // application, and closes our connection if that fails.
         let probe = verifier.probe(&address, service, APPLICATION_PROBE);
         ProxyKind::of(&proxy.service.kind) == Some(ProxyKind::Sidecar)
             && matches!(catalog.agent.runtime.block_on(probe), Probe::Closed)
@@ -402,7 +438,7 @@ mod tests {
     #[test]
     fn drained_proxies_are_not_counted_as_healthy() {
         let target = target("db");
-        for (is_first, is_drained, expected) in [
+        for (is_first, is_last_resort, expected) in [
             (true, false, "2 healthy for db in dc1"),
             (false, false, "2 healthy for db in dc1 by failover"),
             (true, true, "2 drained, as a last resort, for db in dc1"),
@@ -420,7 +456,7 @@ mod tests {
                 Choice {
                     callee,
                     is_first,
-                    is_drained
+                    is_last_resort
                 }
                 .summary(),
                 expected

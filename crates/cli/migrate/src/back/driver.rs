@@ -50,10 +50,15 @@ const ELECTION_PAUSE: Duration = Duration::from_secs(1);
 const CANNOT_UPDATE_CATALOG: &str = "Cannot update Consul's catalog";
 const NODES_PATH: &str = "/v1/catalog/nodes";
 const SESSIONS_PATH: &str = "/v1/session/list";
+/// `Tribune::set` can tell the agents that some Consul servers are down. The way back stops none.
+const NO_STOPPED_SERVERS: Vec<String> = Vec::new();
 
 struct Driver {
     /// The directory that holds the journal file.
     directory: Directory,
+    /// The saved state. Its `progress` goes from `Prepared` through `Pausing` and `Copied` to
+    /// `Joined`, and `is_verified` is set after that. `is_marked` is cleared before each restore,
+    /// and set once the final copy has its marker query.
     journal: Journal,
     tribune: Tribune,
     consul: Client,
@@ -93,10 +98,14 @@ pub(super) async fn run(
     consul: Client,
 ) -> Result<(), Failure> {
     console.line("Checking both clusters");
-    // Consul's servers may have lost their data since an earlier run verified them.
+    // Consul's servers may have lost their data since an earlier run verified them. The next save
+    // of the journal stores this reset.
     journal.is_verified = false;
     let report = super::report(&tribune, journal.progress).await?;
-    if report.mode == Mode::Serving {
+    // Some checks, here and below, decide whether it is safe to pause Tribune. A run that resumes
+    // after the pause skips them.
+    let is_before_pause = report.mode == Mode::Serving;
+    if is_before_pause {
         super::refuse_tribune_clients(&tribune, &report).await?;
         tribune.refuse_other_clusters().await?;
     }
@@ -112,7 +121,7 @@ pub(super) async fn run(
         journal.progress = Progress::Copied;
         directory.store(JOURNAL, &journal)?;
     }
-    let is_in_gap = report.mode != Mode::Serving && journal.progress != Progress::Joined;
+    let is_in_gap = !is_before_pause && journal.progress != Progress::Joined;
     if is_in_gap && let Some(warning) = fresh::warning_of_absent(&journal.servers).await {
         console.error(&warning);
     }
@@ -129,7 +138,7 @@ pub(super) async fn run(
         Mode::Serving => error.into_failure(),
         Mode::Standby | Mode::Withdrawn => incomplete_failure(error, journal.progress),
     })?;
-    if report.mode == Mode::Serving && !flags.bool("force") {
+    if is_before_pause && !flags.bool("force") {
         reach::check_from_here(&consul, journal.gossip_port).await?;
     }
     let members = consul::members(&tribune.client).await?;
@@ -212,6 +221,8 @@ pub(super) async fn conclude(
 ) -> Result<(), Failure> {
     let had_marker = marker::remove(consul, &journal.id).await?;
     directory.remove(JOURNAL)?;
+    // This function runs only after the final checks, so a missing marker means that an earlier
+    // run has got this far too, and was stopped before it deleted the journal.
     if !had_marker {
         console.line("The way back had passed its checks, and nothing is left to clean up.");
         return Ok(());
@@ -260,11 +271,11 @@ impl Driver {
         let mut first_join_at = None;
         // The length of the write outage is known only if this run of the command has seen Consul's
         // servers before they joined the gossip pool.
-        let mut has_seen_gap = false;
+        let mut has_seen_apart = false;
         loop {
             let facts = self.observe().await?;
             let step = decision::next(facts, self.journal.progress);
-            has_seen_gap |= decision::is_before_join(facts, self.journal.progress);
+            has_seen_apart |= decision::is_before_join(facts, self.journal.progress);
             // An earlier run may have been killed after Consul's servers joined the gossip pool,
             // but before it saved that fact to disk. Save it here.
             if !facts.is_apart && matches!(step, Step::Withdraw | Step::Join) {
@@ -285,7 +296,7 @@ impl Driver {
                     let began = *first_join_at.get_or_insert_with(Instant::now);
                     if let Some(joined_ms) = self.join().await {
                         self.record_join()?;
-                        if has_seen_gap {
+                        if has_seen_apart {
                             self.show_gap(console, joined_ms);
                         }
                         return Ok(self.finish(console).await?);
@@ -372,7 +383,7 @@ impl Driver {
         self.journal.progress = Progress::Pausing;
         self.journal.paused_ms = wall_ms();
         self.directory.store(JOURNAL, &self.journal)?;
-        self.tribune.set(Mode::Standby, Vec::new()).await?;
+        self.tribune.set(Mode::Standby, NO_STOPPED_SERVERS).await?;
         Ok(())
     }
 
@@ -457,6 +468,8 @@ impl Driver {
         let mut keys = consul::gossip_keys(&self.tribune.client).await?;
         keys.retain(|key| key != temporary);
         self.change_keys(KeyChange::Install, &keys).await?;
+        // `gossip_keys` lists first the key that most agents encrypt with. If there is no key, this
+        // slice is empty, and the primary key stays as it is.
         let primary_key = keys.get(..1).unwrap_or_default();
         self.change_keys(KeyChange::Use, primary_key).await?;
         self.change_keys(KeyChange::Remove, std::slice::from_ref(temporary))
@@ -482,7 +495,7 @@ impl Driver {
             Ok(())
         };
         tokio::select! {
-            answer = self.tribune.set(Mode::Withdrawn, Vec::new()) => answer.map(drop),
+            answer = self.tribune.set(Mode::Withdrawn, NO_STOPPED_SERVERS) => answer.map(drop),
             outcome = committed => outcome,
         }
     }
@@ -512,7 +525,9 @@ impl Driver {
         // `withdraw` did not wait until Tribune's servers were hidden from the agents. If one is
         // still visible, set the mode again, because the response arrives only once all are hidden.
         if target::is_offered(&self.tribune.report().await?) {
-            self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
+            self.tribune
+                .set(Mode::Withdrawn, NO_STOPPED_SERVERS)
+                .await?;
         }
         self.remove_tribune_peers().await?;
         let servers = reach::raft_servers(&self.consul).await?;

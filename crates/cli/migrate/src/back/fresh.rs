@@ -2,9 +2,9 @@
 //! must stay *apart* from the agents' gossip pool until then, or agents would use them while empty.
 //!
 //! `await_ready` waits until they are healthy and accept the operator's token. `adopt` then checks
-//! their settings and their emptiness, and records them in `journal`, the command's saved progress.
-//! `report` is Tribune's view of the migration. The *marker* is a prepared query that the command
-//! creates in Consul after a restore.
+//! them, and records them in `journal`, the command's saved progress. `report` is Tribune's view of
+//! the migration. Before the copy, a key (the *claim*) reserves the empty servers. After it, a
+//! prepared query (the *marker*) shows that they have the data.
 //!
 //! Invariant: no token is written to their configuration files. The bootstrap token of their empty
 //! cluster is used once, to add the operator's token, and the restore then removes it.
@@ -62,14 +62,14 @@ pub(super) async fn find(
     consul: &Client,
     directory: &Directory,
     report: &ModeReport,
-    gossip_port: u16,
+    new_gossip_port: u16,
 ) -> Result<Servers, Failure> {
     let old_servers = crate::run::old_servers(directory)?;
     // An error is expected if the servers are stopped or refuse the token.
     let members = consul::members(consul).await.unwrap_or_default();
     let new_servers: Servers = members
         .iter()
-        .filter(|member| member.is_server() && member.port == gossip_port)
+        .filter(|member| member.is_server() && member.port == new_gossip_port)
         .filter_map(|member| Some((member.name.clone(), member.raft_address()?)))
         .collect_map();
     // Whatever answers at an old server's address is taken for a Consul server. So skip the
@@ -108,10 +108,9 @@ pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
 
 /// Waits until Consul's cluster is healthy and accepts the operator's token.
 ///
-/// If Consul's servers have already joined the gossip pool, an unhealthy cluster is accepted too,
-/// provided that it has a leader. Consul may have added Tribune's servers to its Raft
-/// configuration, and then reports itself as unhealthy until `migrate back` removes them in its
-/// last step.
+/// If Consul's servers have already joined the gossip pool, it is enough that Consul's autopilot
+/// answers, even with "unhealthy". Consul may have added Tribune's servers to its Raft
+/// configuration, and then stays unhealthy until `migrate back` removes them in its last step.
 pub(super) async fn await_ready(
     consul: &Client,
     directory: &Directory,
@@ -122,9 +121,9 @@ pub(super) async fn await_ready(
     loop {
         let why_not_ready = match consul.get("/v1/operator/autopilot/health").await {
             Ok(_) if !needs_token(consul).await => return Ok(()),
-            Ok(_) => add_token(consul, directory, journal).await?,
+            Ok(_) => add_token(consul, directory, journal).await?.reason,
             Err(error) if error.status() == Some(STATUS_FORBIDDEN) => {
-                add_token(consul, directory, journal).await?
+                add_token(consul, directory, journal).await?.reason
             }
             Err(error) if error.status() == Some(STATUS_UNHEALTHY) => {
                 if journal.progress.may_be_in_pool() && sees_pool(consul).await? {
@@ -152,13 +151,19 @@ async fn needs_token(consul: &Client) -> bool {
         .is_err_and(|error| error.status() == Some(STATUS_FORBIDDEN))
 }
 
-/// Bootstraps Consul's ACL system, and tries to add the operator's token to it. `Ok` means that the
-/// caller should poll again, and holds the reason to show if time runs out.
+/// Tells `await_ready` to ask Consul again whether it is ready.
+struct PollAgain {
+    /// Why Consul is not ready, to show if time runs out.
+    reason: String,
+}
+
+/// Bootstraps Consul's ACL system, and tries to add the operator's token to it. Even after a
+/// success, the caller has to poll again, to see that Consul accepts the token.
 async fn add_token(
     consul: &Client,
     directory: &Directory,
     journal: &mut Journal,
-) -> Result<String, Failure> {
+) -> Result<PollAgain, Failure> {
     #[derive(Deserialize)]
     struct BootstrapToken {
         #[serde(rename = "SecretID")]
@@ -182,25 +187,32 @@ async fn add_token(
             directory.store(JOURNAL, journal)?;
             token.secret
         }
-        // Consul accepts the operator's token after all. That happens if it is the configured
-        // initial management token, which a newly elected leader creates by itself.
-        Err(error) if error.status() == Some(STATUS_FORBIDDEN) && !needs_token(consul).await => {
-            return Ok(error.to_string());
-        }
-        Err(error) if error.status() == Some(STATUS_FORBIDDEN) => match &journal.bootstrap_token {
-            // An earlier attempt has bootstrapped the ACL system, and saved the bootstrap token.
-            Some(secret) => secret.clone(),
-            None => {
+        // The ACL system has been bootstrapped already.
+        Err(error) if error.status() == Some(STATUS_FORBIDDEN) => {
+            // Consul may accept the operator's token after all, if it is the configured initial
+            // management token, which a newly elected leader creates by itself.
+            if !needs_token(consul).await {
+                return Ok(PollAgain {
+                    reason: error.to_string(),
+                });
+            }
+            // If an earlier attempt of ours did the bootstrap, it has saved the token.
+            let Some(secret) = &journal.bootstrap_token else {
                 return Err(Failure::text(format!(
                     "Consul's servers already have a management token, and it is not yours: \
                      {error}. Give the one in their configuration. If they have none, write that \
                      reset index to the file acl-bootstrap-reset in their data directories, and \
                      run this again"
                 )));
-            }
-        },
+            };
+            secret.clone()
+        }
         // The bootstrap may succeed later, for example once Consul has a leader.
-        Err(error) => return Ok(error.to_string()),
+        Err(error) => {
+            return Ok(PollAgain {
+                reason: error.to_string(),
+            });
+        }
     };
 
     let cannot = "Cannot add your token to Consul";
@@ -215,7 +227,9 @@ async fn add_token(
     // The restore will invalidate the bootstrap token, so a later run must not try to use it.
     journal.bootstrap_token = None;
     directory.store(JOURNAL, journal)?;
-    Ok("it does not accept your token yet".to_owned())
+    Ok(PollAgain {
+        reason: "it does not accept your token yet".to_owned(),
+    })
 }
 
 /// Checks the new Consul servers, and records them in `journal`. Returns the oldest Consul version
@@ -229,13 +243,17 @@ pub(super) async fn adopt(
     journal: &mut Journal,
 ) -> Result<ConsulVersion, WayBackError> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
-    let were_recorded = raft
+    // Raft ids are unique, so one known id identifies the cluster that an earlier run has checked.
+    let is_known_cluster = raft
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
-    // Once Tribune's data has been copied, only the very servers that received it may continue.
-    if journal.progress.may_be_in_pool() {
-        let are_right_servers = were_recorded && can_continue_with(consul, report, journal).await?;
+    // The servers may join the pool as soon as Tribune's data is copied, so the two stages are the
+    // same. From then on, only the very servers that received the data may continue.
+    let is_copied = journal.progress.may_be_in_pool();
+    if is_copied {
+        let are_right_servers =
+            is_known_cluster && can_continue_with(consul, report, journal).await?;
         if !are_right_servers {
             // If it is unknown whether the servers have joined the gossip pool, assume that they
             // have. They may have accepted writes then, so the undo normally needs `-force`.
@@ -243,7 +261,7 @@ pub(super) async fn adopt(
             return Err(wrong_servers(report, journal, is_apart));
         }
     }
-    if !were_recorded {
+    if !is_known_cluster {
         check_settings(consul, tribune, journal).await?;
         check_empty(consul, &raft).await?;
         claim(consul, &journal.id).await?;
@@ -380,7 +398,8 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
 /// Returns true if an agent might listen at `entry`, an address from a new server's `retry_join`.
 ///
 /// An address without a port is harmless. Consul adds the server's own gossip port to it (observed
-/// with 1.8.7), and `migrate back` has given the server a port that no agent uses.
+/// with 1.8.7), and `migrate back` has given the server a port that no agent uses. The new servers'
+/// own hosts are accepted at any port, on the assumption that no other agent runs there.
 fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     let Some((host, port)) = entry.rsplit_once(':') else {
         return false;
