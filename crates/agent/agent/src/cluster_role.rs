@@ -3,7 +3,9 @@
 //! the rest of the agent.
 //!
 //! A pool is a group of agents that watch each other by gossip. A keeper is a client agent that
-//! stores services for other agents to use while no server is reachable.
+//! stores services for other agents to use while no server is reachable. A client agent may switch
+//! to a cluster that has replaced its own. It then remembers the old one as its *earlier* cluster,
+//! and returns to it if a server of that cluster comes back.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -28,6 +30,7 @@ use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
 use tribune_gossip::GossipKey;
 use tribune_http_api::ApiHandle;
+use tribune_http_api::api::lifecycle::LongWork;
 use tribune_http_api::api::parts::{AgentParts, Membership, Security};
 use tribune_http_endpoints::operator::autopilot::first_settings;
 use tribune_local_services::Local;
@@ -58,7 +61,7 @@ pub struct ServerPart {
     server: Server,
     control: ServerControl,
     /// Queues the connections from Consul's agents until the API is ready to serve them.
-    consul_agents: Option<mpsc::Receiver<ConsulConnection>>,
+    consul_connections: Option<mpsc::Receiver<ConsulConnection>>,
     /// The tasks that serve client agents and publish this server's state by gossip.
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -88,7 +91,7 @@ impl Participant {
                 .map(Participant::Client);
         }
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
-        let consul_agents = if config.join.serves_consul_agents {
+        let consul_connections = if config.join.serves_consul_agents {
             Some(admit_consul_agents(&settings.rpc.access, parts))
         } else {
             None
@@ -107,7 +110,7 @@ impl Participant {
         Ok(Participant::Server(Box::new(ServerPart {
             server,
             control,
-            consul_agents,
+            consul_connections,
             tasks,
             shutdown,
         })))
@@ -129,7 +132,7 @@ impl Participant {
             is_server: config.role.server,
             node: config.node.name.clone(),
             server_wait: config.role.rpc_hold_timeout,
-            access: port_access(config, parts),
+            access: new_port_access(config, parts),
             resolver: parts.security.access.resolver.clone(),
             ending: parts.lifecycle.ending.clone(),
         });
@@ -153,7 +156,7 @@ impl Participant {
         let Participant::Server(running) = self else {
             return None;
         };
-        let connections = running.consul_agents.take()?;
+        let connections = running.consul_connections.take()?;
         Some(tribune_consul_rpc::serve(
             connections,
             running.server.clone(),
@@ -238,14 +241,16 @@ impl ClientPart {
         let Membership {
             node_id, lan: pool, ..
         } = &parts.membership;
-        let Security { access, tls, .. } = &parts.security;
+        let Security {
+            access: acl, tls, ..
+        } = &parts.security;
         let listener = if config.role.is_keeper {
             Some(open_server_port(config).await?)
         } else {
             None
         };
         let data_dir = persistent_path(config).map(Path::to_owned);
-        let server_port_access = port_access(config, parts);
+        let server_port_access = new_port_access(config, parts);
         if config.join.agents.is_empty() {
             tracing::warn!(
                 "retry_join is not set: this client agent finds only agents that it knew before"
@@ -253,12 +258,12 @@ impl ClientPart {
         }
 
         // What this agent knows about its cluster. `follow_pool` updates it from gossip.
-        let (cluster_sender, cluster) = watch::channel(saved_cluster(config));
+        let (cluster_sender, cluster_receiver) = watch::channel(saved_cluster(config));
         let datacenter = &config.node.datacenter;
         let settings = ClientAgentConfig {
             datacenter: datacenter.clone(),
             node: config.node.name.clone(),
-            permissions: access.permissions_cache(config),
+            permissions: acl.permissions_cache(config),
             server_wait: config.role.rpc_hold_timeout,
             access: server_port_access.clone(),
             metrics,
@@ -268,13 +273,15 @@ impl ClientPart {
                 is_keeper: config.role.is_keeper,
             },
         };
-        let (agent, agent_task) = ClientAgent::start(settings, cluster.clone());
+        let (agent, agent_task) = ClientAgent::start(settings, cluster_receiver.clone());
 
         let mut tasks = JoinSet::new();
         tasks.spawn(agent_task);
+        // If a server turns out to belong to another cluster, its gossip tags may be outdated. Get
+        // the current ones from that server.
         tasks.spawn(boxed(pool.clone().refresh(agent.foreign_servers())));
         let members = pool.watch();
-        let tokens = access.tokens.subscribe();
+        let tokens = acl.tokens.subscribe();
         tasks.spawn(agent.follow_keepers(KeeperConfig {
             members,
             tokens,
@@ -287,25 +294,17 @@ impl ClientPart {
                 node_id: node_id.clone(),
                 agent: agent.clone(),
                 port: server_port_access,
-                access: access.clone(),
+                access: acl.clone(),
                 own: tls.automatic.clone(),
             };
             tasks.spawn(auto_encrypt.run());
         }
 
-        // A client agent has no Raft log, so it always announces a good disk.
-        let (_, disk) = watch::channel(DiskHealth::Good);
-        let describe = |cluster: &OwnCluster| (cluster.tag(), cluster.earlier(), cluster.size);
-        tasks.spawn(boxed(own_cluster::publish(
-            pool.clone(),
-            config.clone(),
-            cluster,
-            disk,
-            describe,
-        )));
+        spawn_cluster_publisher(config, parts, cluster_receiver, &mut tasks);
         let changes = PoolChanges {
             members: pool.watch(),
             knows_pool: pool.knows_pool(),
+            // The names of the agents through which this agent joins the pool.
             found: pool.found(),
             datacenter: datacenter.clone(),
         };
@@ -315,7 +314,23 @@ impl ClientPart {
     }
 }
 
+/// Starts the task that announces and saves which cluster a client agent belongs to.
+fn spawn_cluster_publisher(
+    config: &RuntimeConfig,
+    parts: &AgentParts,
+    cluster: watch::Receiver<OwnCluster>,
+    tasks: &mut JoinSet<()>,
+) {
+    let pool = parts.membership.lan.clone();
+    // A client agent has no Raft log, so it always announces a good disk.
+    let (_, disk) = watch::channel(DiskHealth::Good);
+    let describe = |known: &OwnCluster| (known.tag(), known.earlier(), known.size);
+    let publish = own_cluster::publish(pool, config.clone(), cluster, disk, describe);
+    tasks.spawn(boxed(publish));
+}
+
 /// Lets Consul's agents connect to the server port, and returns the queue of their connections.
+/// `access` must be the one that guards the port's listener.
 fn admit_consul_agents(
     access: &Arc<PortAccess>,
     parts: &AgentParts,
@@ -337,7 +352,7 @@ fn spawn_announcers(
     shutdown: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
-    let cluster = server.watch_cluster();
+    let cluster_tag = server.watch_cluster();
     let disk = server.watch_disk();
     let pool = parts.membership.lan.clone();
     if let Some(data_dir) = persistent_path(config) {
@@ -355,7 +370,7 @@ fn spawn_announcers(
     let earlier_cluster = None;
     let cluster_size = 0;
     let describe = move |tag: &ClusterTag| (*tag, earlier_cluster, cluster_size);
-    let publish = own_cluster::publish(pool, config.clone(), cluster, disk, describe);
+    let publish = own_cluster::publish(pool, config.clone(), cluster_tag, disk, describe);
     tasks.spawn(boxed(publish));
     tasks.spawn(parts.membership.wan.clone().describe(server.clone()));
 }
@@ -376,8 +391,9 @@ async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure
     Ok(listener.map_err(cannot_listen(&address, "server"))?)
 }
 
-/// Collects the keys and TLS settings that secure connections to and from the server port.
-fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
+/// Collects the keys and TLS settings that secure connections to and from the server port. Each
+/// call creates a separate `PortAccess`, but all of them follow the same keys and certificates.
+fn new_port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
     let pool = &parts.membership.lan;
     let tls = &parts.security.tls;
     let keyring = match pool.keys() {
@@ -456,23 +472,26 @@ async fn server_config(
         wan: wan_pool,
         ..
     } = &parts.membership;
-    let access = &parts.security.access;
-    let cluster_id = random_uuid();
+    let acl = &parts.security.access;
+    // This id is used only if this server becomes the first leader of a new cluster. An existing
+    // cluster keeps its id.
+    let new_cluster_id = random_uuid();
     let listener = open_server_port(config).await?;
-    let trust_id = config.ca.cluster_id.unwrap_or(cluster_id);
+    let ca_cluster_id = config.ca.cluster_id.unwrap_or(new_cluster_id);
+    let LongWork(long_work) = &parts.long_work;
     let forms_alone = config.dev || config.role.bootstrap;
     let tls = parts.security.tls.clone();
     let certificate_end = move || expiry::first_warned_day(&tls.certificates());
     Ok(ServerConfig {
         calls: CallSettings {
-            copies: CopiesState::new(crate::copies::settings(config, access)).into(),
-            backups: tribune_backup::before_restore::start(config, parts.long_work.0.clone()),
+            copies: CopiesState::new(crate::copies::settings(config, acl)).into(),
+            backups: tribune_backup::before_restore::start(config, long_work.clone()),
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),
             lan: pool.handle().cloned(),
             wan: wan_pool
                 .handle()
-                .map(|wan| (wan.clone(), port_access(config, parts))),
+                .map(|wan| (wan.clone(), new_port_access(config, parts))),
             federation: Default::default(),
             datacenters: Default::default(),
             diagnosis: DiagnosisState::new(Box::new(certificate_end)).into(),
@@ -484,6 +503,7 @@ async fn server_config(
             },
         },
         joins: own_cluster::joins_others(config),
+        // A server that has lost its Raft log rejoins the cluster with this id.
         remembered_cluster: own_cluster::remembered(config).map(|known| known.id),
         own: self_registration::own_registration(config, &identity),
         identity,
@@ -494,7 +514,7 @@ async fn server_config(
             members: pool.watch(),
             knows_pool: pool.knows_pool(),
             datacenter: config.node.datacenter.clone(),
-            access: port_access(config, parts),
+            access: new_port_access(config, parts),
         },
         bootstrap_expect: if forms_alone {
             1
@@ -502,14 +522,15 @@ async fn server_config(
             config.role.bootstrap_expect
         },
         raft_multiplier: config.role.raft_multiplier,
-        acl: access.resolver.clone(),
+        acl: acl.resolver.clone(),
         new_cluster: tribune_server::NewCluster {
             autopilot: first_settings(&config.autopilot),
             feature_gates: config.feature_gates.clone(),
             entries: crate::bootstrap_entries::automatic(config),
+            // The new cluster's id, and the first root certificate of its mesh CA.
             first: Some((
-                cluster_id,
-                built_in::new_root(trust_id, config.ca.root_ttl)?,
+                new_cluster_id,
+                built_in::new_root(ca_cluster_id, config.ca.root_ttl)?,
             )),
         },
         snapshot_entries: config.role.snapshot_threshold.into(),

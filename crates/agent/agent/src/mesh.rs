@@ -19,7 +19,7 @@ use tribune_http_api::Api;
 use tribune_http_endpoints::mesh::proxy::accept;
 use tribune_local_services::Local;
 use tribune_mesh_control::memory::{self, Holder, OverBudget, Reservation};
-use tribune_mesh_control::updater::{self, CurrentToken, ProxyRequest};
+use tribune_mesh_control::updater::{self, CurrentToken, ProxyRequest, Updates};
 use tribune_mesh_control::{ControlError, roster};
 use tribune_mesh_model::plan::Plan;
 use tribune_mesh_model::stream::{Report, Update};
@@ -182,58 +182,66 @@ async fn forward_updates(
     token: CurrentToken,
     sender: &mpsc::Sender<Update>,
 ) {
-    let mut last_error = None;
-    let mut is_resubscribing = false;
-    let initial_bytes = 0;
-    let Ok(reservation) = memory::reserve(Holder::Proxy, initial_bytes) else {
+    // The last error that the proxy has been told about. The same one is not sent twice in a row.
+    let mut reported_error = None;
+    let mut has_subscribed = false;
+    let Some(mut sidecar_memory) = SidecarMemory::empty() else {
         return;
-    };
-    let mut memory = SidecarMemory {
-        reservation,
-        route_bytes: 0,
-        wanted_bytes: None,
     };
     loop {
         let request = ProxyRequest {
             caller: token(),
+            // Lets the subscription notice when the service is registered with another token.
             next_caller: Some(token.clone()),
-            is_running: is_resubscribing,
+            // After its first subscription, the proxy may be handling traffic.
+            is_running: has_subscribed,
             confirms_plans: true,
         };
         match updater::of_registered(api.mesh(), id.clone(), request).await {
-            Ok(mut updates) => {
-                is_resubscribing = true;
-                // A proxy that is short of memory gets only its intentions. Once its whole plan
-                // fits again, subscribe anew, because a new subscription resends everything that
-                // the proxy has missed.
-                while !memory.try_recover() {
-                    let mut update = match timeout(POLL_INTERVAL, updates.recv()).await {
-                        Ok(Some(update)) => update,
-                        // The subscription has ended.
-                        Ok(None) => break,
-                        Err(_timed_out) => continue,
-                    };
-                    if let Update::Plan(plan) = &mut update {
-                        // Callers in the mesh must not reach the agent's own API through the proxy.
-                        plan.close_routes_to(&api_ports(&api.config));
-                        if let Err(error) = memory.fit(plan) {
-                            let problem = format!("it gets only intentions, because {error}");
-                            let _ = sender.send(Update::Problem(problem)).await;
-                        }
-                    }
-                    let _ = sender.send(update).await;
-                }
+            Ok(updates) => {
+                has_subscribed = true;
+                forward_subscription(&api, updates, &mut sidecar_memory, sender).await;
             }
             Err(ControlError::UnknownProxy(_)) => return,
-            // The proxy has already been told about this error.
-            Err(error) if last_error.as_ref() == Some(&error) => {}
+            Err(error) if reported_error.as_ref() == Some(&error) => {}
             Err(error) => {
                 let problem = Update::Problem(error.to_string());
-                last_error = Some(error);
+                reported_error = Some(error);
                 let _ = sender.send(problem).await;
             }
         }
         sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Forwards the updates of one subscription to the proxy. Returns when the subscription ends, or
+/// when there is memory again for a plan that the proxy has missed. The caller then subscribes
+/// anew, which resends the whole plan.
+async fn forward_subscription(
+    api: &Api,
+    mut updates: Updates,
+    sidecar_memory: &mut SidecarMemory,
+    sender: &mpsc::Sender<Update>,
+) {
+    loop {
+        if sidecar_memory.try_catch_up() == CatchUp::Reserved {
+            return;
+        }
+        let mut update = match timeout(POLL_INTERVAL, updates.recv()).await {
+            Ok(Some(update)) => update,
+            // The subscription has ended.
+            Ok(None) => return,
+            Err(_timed_out) => continue,
+        };
+        if let Update::Plan(plan) = &mut update {
+            // Callers in the mesh must not reach the agent's own API through the proxy.
+            plan.close_routes_to(&api_ports(&api.config));
+            if let Err(error) = sidecar_memory.fit(plan) {
+                let problem = format!("it gets only intentions, because {error}");
+                let _ = sender.send(Update::Problem(problem)).await;
+            }
+        }
+        let _ = sender.send(update).await;
     }
 }
 
@@ -245,12 +253,29 @@ struct SidecarMemory {
     /// The bytes reserved for the proxy's current routes and listeners. An update that contains
     /// only intentions leaves these in place, so their memory must stay reserved.
     route_bytes: usize,
-    /// The bytes that the proxy's latest full plan needs, from when a plan exceeds the memory
-    /// budget until `try_recover` has reserved them.
-    wanted_bytes: Option<usize>,
+    /// Set while the proxy is behind, because it has missed a plan that exceeded the memory budget.
+    /// It holds the bytes that the latest full plan needs.
+    catch_up_bytes: Option<usize>,
+}
+
+/// The result of trying to reserve the memory for a plan that a proxy has missed.
+#[derive(PartialEq, Eq)]
+enum CatchUp {
+    NothingMissed,
+    StillTooLarge,
+    Reserved,
 }
 
 impl SidecarMemory {
+    /// Starts with a reservation of zero bytes. Returns `None` if the budget refuses even that.
+    fn empty() -> Option<SidecarMemory> {
+        Some(SidecarMemory {
+            reservation: memory::reserve(Holder::Proxy, 0).ok()?,
+            route_bytes: 0,
+            catch_up_bytes: None,
+        })
+    }
+
     /// Reserves the memory for `plan`, a new configuration for the proxy.
     ///
     /// If `plan` exceeds the memory budget, this reduces it to an update of only the intentions,
@@ -267,7 +292,7 @@ impl SidecarMemory {
         let route_bytes = route_regex_bytes(plan) + thread_bytes;
         let plan_bytes = route_bytes + intention_bytes;
         if let Err(error) = self.reservation.resize(plan_bytes) {
-            self.wanted_bytes = Some(plan_bytes);
+            self.catch_up_bytes = Some(plan_bytes);
             plan.make_partial();
             // Clear `version`, or the proxy would report that it has applied the whole plan.
             plan.version = 0;
@@ -276,10 +301,10 @@ impl SidecarMemory {
         }
 
         self.route_bytes = route_bytes;
-        // If the proxy has missed part of an earlier plan, `wanted_bytes` must stay set. That makes
-        // `forward_updates` subscribe anew, so that the proxy gets what it missed.
-        if self.wanted_bytes.is_some() {
-            self.wanted_bytes = Some(plan_bytes);
+        // A proxy that has missed part of an earlier plan is still behind, even though this plan
+        // fits. Only a new subscription resends what it has missed.
+        if self.catch_up_bytes.is_some() {
+            self.catch_up_bytes = Some(plan_bytes);
         }
         Ok(())
     }
@@ -291,23 +316,25 @@ impl SidecarMemory {
         let intentions_fit = self
             .reservation
             .overdraw(self.route_bytes + intention_bytes);
+        // Denying all callers helps only if the intentions take up memory.
         if !intentions_fit && intention_bytes > 0 {
             plan.deny_for_lack_of_memory();
+            // `overdraw` applies the size even if it does not fit, so give the intentions' part
+            // back.
             _ = self.reservation.overdraw(self.route_bytes);
         }
     }
 
     /// Tries again to reserve the memory for a proxy's plan that exceeded the memory budget.
-    /// Returns false if that fails, or if there was nothing to retry.
-    fn try_recover(&mut self) -> bool {
-        let Some(bytes) = self.wanted_bytes else {
-            return false;
+    fn try_catch_up(&mut self) -> CatchUp {
+        let Some(bytes) = self.catch_up_bytes else {
+            return CatchUp::NothingMissed;
         };
         if self.reservation.resize(bytes).is_err() {
-            return false;
+            return CatchUp::StillTooLarge;
         }
-        self.wanted_bytes = None;
-        true
+        self.catch_up_bytes = None;
+        CatchUp::Reserved
     }
 }
 

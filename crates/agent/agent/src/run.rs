@@ -2,11 +2,11 @@
 //!
 //! `start` loads the configuration and creates the threads. `serve` joins the gossip pools, starts
 //! the *participant* (the server or the client agent), and waits for a reason to stop.
-//! `Agent::open` starts the listeners and the background tasks, and `Agent::end` stops them. In
-//! between, a `Reloader` owns the running parts that a reload can change.
+//! `Agent::open` starts the listeners and the background tasks, and `Agent::shut_down` stops them.
+//! In between, a `Reloader` owns the running parts that a reload can change.
 //!
 //! `spawn_until` drops its task at shutdown. A task that is spawned directly must end by itself,
-//! because `Agent::end` waits for it.
+//! because `Agent::shut_down` waits for it.
 
 use std::future::pending;
 use std::path::Path;
@@ -83,8 +83,8 @@ enum Greeting {
 }
 
 #[expect(clippy::print_stderr, reason = "the error is for the operator")]
-fn exit_code(ended: Result<(), Failure>) -> ExitCode {
-    match ended {
+fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("==> {error}");
@@ -123,13 +123,13 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
         import.log();
     }
 
-    let ended = runtime.block_on(serve(args, loaded, data, log.clone(), &threads, greeting));
+    let outcome = runtime.block_on(serve(args, loaded, data, log.clone(), &threads, greeting));
     log.flush();
     // All data is saved, so do not wait for remaining tasks: a name lookup may still be blocked on
     // a DNS server that does not answer.
     runtime.shutdown_background();
     threads.shutdown();
-    match ended {
+    match outcome {
         // A `Successor` error means that this server, whose own cluster is new and empty, has found
         // an established cluster. It restarts as a member of that cluster.
         Err(error) => match error.downcast_ref::<Successor>() {
@@ -169,12 +169,7 @@ async fn serve(
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
 
-    // Fail if a change of `serve_consul_agents` has changed the default `gossip_label`, which would
-    // isolate the agent. After replacing a Consul agent, the default label does not depend on that
-    // setting.
-    if !tribune_takeover::has_taken_over(&config) {
-        tribune_membership::pool_marks::keep_label(&config)?;
-    }
+    check_gossip_label(&config)?;
     let pool = Arc::new(LanPool::open(&config, &data.identity).await?);
     let wan_pool = Arc::new(WanPool::open(&config, &data.identity).await?);
     let datacenter = &config.node.datacenter;
@@ -207,7 +202,7 @@ async fn serve(
         tasks: JoinSet::new(),
     };
 
-    let startup = async {
+    let opening = async {
         let dir = data.dir.as_ref();
         let mut participant =
             Participant::start(&config, &data.identity, dir, registry, &parts).await?;
@@ -228,24 +223,25 @@ async fn serve(
             .await?;
         Ok::<_, Failure>((participant, reloader))
     };
+    // A failure or a signal during the startup skips the orderly shutdown. That is safe: the disk
+    // is left as after a crash, and the next start recovers from that.
     let (mut participant, mut reloader) = tokio::select! {
-        started = startup => started?,
+        opened = opening => opened?,
         error = &mut join_failure => return Err(error),
-        // It is safe to exit in the middle of the startup: the disk is left as after a crash, and
-        // the next start recovers from that.
         () = signals.end() => {
             tracing::info!("stopped by a signal before startup was complete");
             return Ok(());
         }
     };
 
-    let starting = participant.starting();
+    let readiness = participant.starting();
     let local = reloader.local.clone();
-    let start_failure = complete_start(&starting, &local, &config, &pool, &mut data.dir, greeting);
+    let announcing =
+        announce_when_ready(&readiness, &local, &config, &pool, &mut data.dir, greeting);
     // Only a signal can ask the agent to leave its cluster as part of the shutdown.
     let mut must_leave = false;
-    let ended = tokio::select! {
-        error = start_failure => Err(error),
+    let outcome = tokio::select! {
+        error = announcing => Err(error),
         error = participant.failed() => Err(error),
         error = &mut join_failure => Err(error),
         signal_asks_to_leave = signals.handle(&mut reload_requests, &mut reloader) => {
@@ -256,15 +252,25 @@ async fn serve(
         () = left_on_request.cancelled() => Ok(()),
     };
 
-    report_end(&ended, &pool).await;
+    report_shutdown(&outcome, &pool).await;
     tokio::select! {
-        done = agent.end(reloader, participant, ended, must_leave) => done?,
+        done = agent.shut_down(reloader, participant, outcome, must_leave) => done?,
         () = signals.end() => return Err("a second signal stopped the agent immediately".into()),
     }
     if let Some(dir) = data.dir {
         dir.record_stop()?;
     }
     Ok(())
+}
+
+/// Fails if a change of `serve_consul_agents` would isolate the agent. That setting changes the
+/// default `gossip_label`, and agents with different labels cannot talk to each other.
+fn check_gossip_label(config: &RuntimeConfig) -> Result<(), Failure> {
+    // On an agent that has replaced a Consul agent, the setting does not affect the label.
+    if tribune_takeover::has_taken_over(config) {
+        return Ok(());
+    }
+    tribune_membership::pool_marks::keep_label(config)
 }
 
 /// Reads the tokens and certificates, opens the audit log, and logs which parts of the agent are
@@ -287,8 +293,8 @@ fn open_security(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Fai
 }
 
 /// Logs whether the agent is about to restart or to shut down.
-async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
-    match ended {
+async fn report_shutdown(outcome: &Result<(), Failure>, pool: &LanPool) {
+    match outcome {
         // The server restarts in order to join an established cluster. Save the addresses of the
         // other agents first, so that it finds them again after the restart.
         Err(error) if error.is::<Successor>() => {
@@ -318,15 +324,15 @@ fn log_config_warnings(loaded: &Loaded) {
 }
 
 /// Waits until the agent is ready, and reports that. Returns only if the agent cannot continue.
-async fn complete_start(
-    starting: &StartingAgent,
+async fn announce_when_ready(
+    readiness: &StartingAgent,
     local: &Local,
     config: &RuntimeConfig,
     pool: &LanPool,
     dir: &mut Option<DataDir>,
     greeting: Greeting,
 ) -> Failure {
-    starting.complete(config, pool, local).await;
+    readiness.complete(config, pool, local).await;
     if let Some(dir) = dir
         && let Err(error) = dir.record_complete()
     {
@@ -337,7 +343,9 @@ async fn complete_start(
         // Sending fails if the caller has stopped waiting, which is harmless.
         let _ = ready.send(());
     }
-    starting.follow_up(local).await;
+    // A server that has started without a leader writes its services to the catalog once there is
+    // one.
+    readiness.follow_up(local).await;
     pending().await
 }
 
@@ -355,7 +363,8 @@ struct Agent {
 }
 
 impl Agent {
-    /// Opens the listeners, registers the declared services, and starts the watches.
+    /// Starts the parts of the agent that depend on the participant. The agent's own services come
+    /// first, because the API needs them. Most later parts reach the agent through that API.
     async fn open(
         &mut self,
         source: ConfigSource,
@@ -378,6 +387,8 @@ impl Agent {
         let cluster = participant.cluster();
         let access = parts.security.access.clone();
         cluster.set_limits(&cluster_limits(&config.limits));
+        // The link to other datacenters needs the participant, which was started from `parts`. So
+        // the link can be added to `parts` only now.
         let federation = participant.federation(&config, &parts);
         parts.membership.federation = Some(federation.clone());
 
@@ -397,7 +408,7 @@ impl Agent {
             tasks,
         )?;
 
-        // Create the API, through which the parts below reach the agent.
+        // Create the API. `handle` gives the parts below access to it.
         let agent_tls = parts.security.tls.clone();
         let api = Api::new(
             ROUTES,
@@ -486,13 +497,16 @@ impl Agent {
         })
     }
 
-    /// Stops the watches, the listeners and the server, in that order. Waiting requests get an
+    /// Stops the watches, the listeners and the participant, in that order. Waiting requests get an
     /// answer. If `must_leave` is true, the agent first leaves its cluster.
-    async fn end(
+    ///
+    /// If `outcome` is a failure, it is returned after the listeners have closed, and the
+    /// participant is only dropped.
+    async fn shut_down(
         mut self,
         reloader: Reloader,
         participant: Participant,
-        ended: Result<(), Failure>,
+        outcome: Result<(), Failure>,
         must_leave: bool,
     ) -> Result<(), Failure> {
         if must_leave {
@@ -509,13 +523,14 @@ impl Agent {
         } = reloader;
         watches.replace(Vec::new()).await;
         load_balancers.stop().await;
+        // If this server leads, pass the leadership on, so that clients need not await an election.
         participant.hand_over().await;
         self.shutdown.cancel();
         participant.end_blocking_queries();
         while self.tasks.join_next().await.is_some() {}
         drop(listeners);
         audit.flush().await;
-        ended?;
+        outcome?;
         participant.stop().await
     }
 }
@@ -528,6 +543,7 @@ fn spawn_announcers(
     tasks: &mut JoinSet<()>,
 ) {
     spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
+    // Sets a gossip tag while a client agent cannot reach any server that is alive.
     let cut_off = configured_services::cut_off::announce(handle.api());
     spawn_until(shutdown, tasks, cut_off);
     let silent_proxies = announce_silent_proxies(handle.api(), local.clone());
@@ -563,7 +579,7 @@ fn spawn_server_tasks(
 ) {
     let api = handle.api();
     let registry = api.monitoring.telemetry.registry();
-    let long_work = api.long_work.0.clone();
+    let LongWork(long_work) = api.long_work.clone();
     let backups =
         tribune_backup::schedule::run(server.clone(), handle.config(), registry.clone(), long_work);
     spawn_until(shutdown, tasks, backups);
@@ -572,6 +588,7 @@ fn spawn_server_tasks(
     let access = api.security.access.clone();
     let deletion = tribune_auth::initial_file::delete_when_stored(view_of(&server), config, access);
     spawn_until(shutdown, tasks, deletion);
+    // Replicates data between datacenters.
     let replication = crate::copies::run(server.clone(), handle.clone());
     spawn_until(shutdown, tasks, replication);
     if api.config.security.connect_enabled {
@@ -588,11 +605,10 @@ fn spawn_server_tasks(
     let sampler = sampling::run(server.clone(), registry.clone(), data_dir.clone());
     spawn_until(shutdown, tasks, sampler);
     if let Some(path) = data_dir {
-        tasks.spawn(boxed(data_dir::mark_log(
-            server.clone(),
-            path,
-            shutdown.clone(),
-        )));
+        // Saves the position of the Raft log, so that the next start can notice if the log has been
+        // replaced by an older copy.
+        let mark_log = data_dir::mark_log(server.clone(), path, shutdown.clone());
+        tasks.spawn(boxed(mark_log));
     }
 
     gauges::register_state(registry, api.config.clone(), move || server.view());

@@ -48,9 +48,9 @@ const OLDER_SERVER: &str = "a server runs an older version, which cannot restore
 pub struct CheckedArchive {
     pub report: RestoreReport,
     scope: RestoreScope,
-    /// True if the archive contains rows that a server can read only if its version of Tribune
-    /// supports ACLs.
-    has_acl: bool,
+    /// True if the archive contains ACL rows or the mesh's CA. The restore then requires that all
+    /// servers run a version of Tribune that supports ACLs.
+    needs_acl_support: bool,
     /// True if the archive contains rows that record the progress of replication between
     /// datacenters.
     has_lineage: bool,
@@ -94,66 +94,42 @@ impl CheckedArchive {
         directory: &Path,
         datacenter: &str,
     ) -> io::Result<Self> {
-        let new_file =
-            || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, directory));
-        let mut files_by_rank = SortedMap::new();
-        let mut encoded_row = Vec::new();
-        let mut non_acl_row_count = 0;
-        let mut has_acl = false;
-        let mut level = None;
-        let mut unusable_methods = 0;
-        let mut acl = AclTables::default();
+        let mut sorter = RowSorter::default();
         let mut origin = tribune_archive::Origin::default();
-        let mut has_lineage = false;
         let contents = tribune_archive::read(input, &mut |row| {
             origin.add(&row);
-            if !is_in_scope(&row, &scope) {
-                return Ok(());
+            if is_in_scope(&row, &scope) {
+                sorter.add(row, directory)?;
             }
-            has_acl |= row.is_secret();
-            has_lineage |= matches!(row, Row::Lineage(_));
-            level = level.max(required_level(&row));
-            if let Row::Acl(row) = row {
-                let is_usable = add_acl_row(&mut acl, row)?;
-                if !is_usable {
-                    unusable_methods += 1;
-                }
-                return Ok(());
-            }
-            non_acl_row_count += 1;
-            row.put(&mut encoded_row);
-            let file = files_by_rank.entry(row.rank()).or_insert_with(new_file);
-            let written = file.write_all(&encoded_row);
-            encoded_row.clear();
-            written.map_err(|error| unwritable(directory, &error))
+            Ok(())
         })?;
-        let rows = concatenate(files_by_rank, directory)?;
+        let rows = concatenate(sorter.files_by_rank, directory)?;
 
         let mut report = contents.report;
         report.other_datacenter = origin.other_than(datacenter);
-        if unusable_methods > 0 {
-            report.taken.insert(
-                tribune_archive::UNUSABLE_AUTH_METHODS.to_owned(),
-                unusable_methods,
-            );
+        if sorter.unusable_methods > 0 {
+            // Auth methods that nobody can log in with are still restored, so they count as taken.
+            let label = tribune_archive::UNUSABLE_AUTH_METHODS.to_owned();
+            report.taken.insert(label, sorter.unusable_methods);
         }
         match &scope {
             RestoreScope::All(_) => {}
             RestoreScope::Acl(_) => report.keep_acl().map_err(io::Error::other)?,
             RestoreScope::Keys(prefix) => report
-                .keep_keys(&prefix.to_string(), non_acl_row_count)
+                .keep_keys(&prefix.to_string(), sorter.non_acl_row_count)
                 .map_err(io::Error::other)?,
         }
-        if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
-            *index = Index(report.index);
+        // These scopes carry the index at which the backup was saved, which is known only now.
+        if let RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) = &mut scope {
+            *saved_at = Index(report.index);
         }
         Ok(Self {
             report,
             scope,
-            has_acl,
-            has_lineage,
-            level,
-            acl,
+            needs_acl_support: sorter.needs_acl_support,
+            has_lineage: sorter.has_lineage,
+            level: sorter.level,
+            acl: sorter.acl,
             rows,
             needs_standby: false,
         })
@@ -173,6 +149,7 @@ impl CheckedArchive {
             return Ok(());
         };
         if self.has_lineage && lowest > *index {
+            // `above` is the name of the HTTP parameter from which `lowest` comes.
             let reason = "the parameter above is not for a backup of a datacenter that shares \
                           rows with others";
             return Err(RestoreError::Unchanged(reason.to_owned()));
@@ -190,6 +167,7 @@ impl CheckedArchive {
     ) -> BoxFuture<'a, Result<RestoreReport, ClusterError>> {
         Box::pin(async move {
             let saved_at = Index(self.report.index);
+            // `keep` copies current tokens into `self.acl`, which is only in memory.
             self.report.tokens =
                 kept_tokens::keep(cluster, access, caller, &mut self.acl, saved_at).await?;
             Ok(self.report)
@@ -217,7 +195,7 @@ impl CheckedArchive {
     ) -> Result<RestoreReport, RestoreError> {
         let id = random_u64();
         let caller = &options.caller;
-        if self.has_acl {
+        if self.needs_acl_support {
             // Use a harmless ACL write to test whether all servers run a version that supports
             // ACLs. If one does not, the leader refuses the write, and the restore stops here.
             propose_with_retries(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
@@ -276,6 +254,52 @@ impl CheckedArchive {
         self.report.is_in_standby =
             !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
         Ok(self.report)
+    }
+}
+
+/// Sorts the rows of an archive while it is read, and notes what they require of the cluster. The
+/// fields without a comment become those of `CheckedArchive`.
+#[derive(Default)]
+struct RowSorter {
+    /// The encoded rows other than the ACL rows, in one temporary file for each `Row::rank`.
+    files_by_rank: SortedMap<usize, BufWriter<SpooledTempFile>>,
+    /// The number of rows in `files_by_rank`.
+    non_acl_row_count: u64,
+    /// A buffer that is reused for encoding each row.
+    encoded_row: Vec<u8>,
+    /// The number of auth methods with which nobody can log in.
+    unusable_methods: u64,
+    acl: AclTables,
+    needs_acl_support: bool,
+    has_lineage: bool,
+    level: Option<Level>,
+}
+
+impl RowSorter {
+    /// Keeps an ACL row in memory, and writes any other row to a temporary file in `directory`.
+    fn add(&mut self, row: Row, directory: &Path) -> io::Result<()> {
+        self.needs_acl_support |= row.is_secret();
+        self.has_lineage |= matches!(row, Row::Lineage(_));
+        self.level = self.level.max(required_level(&row));
+        if let Row::Acl(row) = row {
+            let is_usable = add_acl_row(&mut self.acl, row)?;
+            if !is_usable {
+                self.unusable_methods += 1;
+            }
+            return Ok(());
+        }
+
+        self.non_acl_row_count += 1;
+        row.put(&mut self.encoded_row);
+        let new_file =
+            || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, directory));
+        let file = self
+            .files_by_rank
+            .entry(row.rank())
+            .or_insert_with(new_file);
+        let written = file.write_all(&self.encoded_row);
+        self.encoded_row.clear();
+        written.map_err(|error| unwritable(directory, &error))
     }
 }
 
@@ -442,6 +466,9 @@ async fn send_parts(
 }
 
 /// Proposes one command of a restore, and retries it while the failure may be temporary.
+///
+/// Retrying is safe even if an earlier attempt was applied: once a restore has finished, the
+/// servers accept its repeated commands without an effect.
 async fn propose_with_retries(
     cluster: &dyn Cluster,
     options: &Write,
@@ -459,21 +486,14 @@ async fn propose_with_retries(
             {
                 refusal.to_string()
             }
-            Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
-                return Err(RestoreError::Unchanged(OLDER_SERVER.to_owned()));
-            }
             Ok(Outcome::Refused(refusal @ Refusal::ResultUnknown)) => refusal.to_string(),
-            Ok(Outcome::Refused(Refusal::Restore(reason)))
-                if RestoreRefusal::decode(&reason) == RestoreRefusal::Rejected =>
-            {
-                return Err(RestoreError::Refused(reason));
-            }
-            Ok(Outcome::Refused(refusal)) => {
-                return Err(RestoreError::Unchanged(refusal.to_string()));
-            }
+            Ok(Outcome::Refused(refusal)) => return Err(final_refusal(refusal)),
             Ok(_) => return Ok(()),
             Err(error @ (NoLeader | LeadershipLost | Overloaded | RateLimited)) => {
                 error.to_string()
+            }
+            Err(ClusterError::UnknownRequest) => {
+                return Err(RestoreError::Unchanged(OLDER_SERVER.to_owned()));
             }
             Err(error) => return Err(RestoreError::Unknown(error.to_string())),
         };
@@ -481,5 +501,16 @@ async fn propose_with_retries(
             return Err(RestoreError::Unknown(retry_reason));
         }
         sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Converts a refusal that is not retried into the error of the restore.
+fn final_refusal(refusal: Refusal) -> RestoreError {
+    match refusal {
+        Refusal::Level { .. } => RestoreError::Unchanged(OLDER_SERVER.to_owned()),
+        Refusal::Restore(reason) if RestoreRefusal::decode(&reason) == RestoreRefusal::Rejected => {
+            RestoreError::Refused(reason)
+        }
+        refusal => RestoreError::Unchanged(refusal.to_string()),
     }
 }

@@ -25,6 +25,9 @@ type Configs = watch::Receiver<Arc<RuntimeConfig>>;
 
 /// How often a server checks whether it leads, and whether a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the leader checks whether a backup is late. It is longer than `CHECK_INTERVAL`, so
+/// that a new leader can start the backup between two checks.
+const LATE_CHECK_INTERVAL: Duration = CHECK_INTERVAL.saturating_mul(2);
 /// The longest time from a backup that failed to the next attempt.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often the log says that backups are late.
@@ -88,56 +91,85 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         }
         let stored = server.view().backup_schedule();
         let interval_ms = whole_ms(config.interval);
-        // Delete the stored schedule only if the interval is explicitly "0s". A missing `backup`
-        // block may be an oversight on this one server, which should then still warn about overdue
-        // backups while it leads.
-        let must_delete_schedule = interval_ms == 0 && is_leader_with_schedule(server);
-        if !needs_timer(config, must_delete_schedule) {
+        // Only an explicit interval of "0s" deletes the stored schedule. Without a `backup` block,
+        // the interval is the default of one hour. That may be an oversight on this one server,
+        // which should then still warn about overdue backups while it leads.
+        let is_switched_off = interval_ms == 0;
+        let has_schedule_to_delete = is_switched_off && is_leader_with_schedule(server);
+        if !needs_timer(config, has_schedule_to_delete) {
             await_config_or_leader_change(configs, config, &mut leader_changes).await;
             continue;
         }
 
-        let is_due = stored
-            .as_ref()
-            .is_none_or(|schedule| schedule.is_due(wall_ms(), interval_ms));
         // The new value of the stored schedule. `None` deletes it.
-        let updated = if !server.status().is_leader {
-            stored.clone()
-        } else if interval_ms == 0 {
-            None
-        } else if Instant::now() < next_attempt_at {
-            stored.clone()
-        } else if is_due {
-            let began = Instant::now();
-            let schedule = tokio::select! {
-                schedule = attempt(server, &runtime_config, long_work, stored.as_deref()) => {
-                    schedule
-                }
-                () = config_changed(configs, config) => continue,
-            };
-            if has_failed(&schedule) {
-                let register = || registry.counter("backup.failed", Vec::new());
-                failure_counter.get_or_insert_with(register).incr();
+        let updated = match next_action(server, stored.as_deref(), interval_ms, next_attempt_at) {
+            Action::Wait => {
+                sleep(CHECK_INTERVAL).await;
+                continue;
             }
-            // Also remember locally when the next backup may start. Otherwise, if the cluster
-            // failed to record this attempt, the next one would start immediately.
-            next_attempt_at = began + pause_after(&schedule, config);
-            Some(Arc::new(schedule))
-        } else {
-            // No backup is due. Only copy the configured interval into the stored schedule, in case
-            // the operator has changed it.
-            stored.as_deref().map(|schedule| {
+            Action::DeleteSchedule => None,
+            Action::CopyInterval => stored.as_deref().map(|schedule| {
                 Arc::new(Schedule {
                     interval_ms,
                     ..schedule.clone()
                 })
-            })
+            }),
+            Action::BackUp => {
+                let began = Instant::now();
+                let schedule = tokio::select! {
+                    schedule = attempt(server, &runtime_config, long_work, stored.as_deref()) => {
+                        schedule
+                    }
+                    () = config_changed(configs, config) => continue,
+                };
+                if has_failed(&schedule) {
+                    let register = || registry.counter("backup.failed", Vec::new());
+                    failure_counter.get_or_insert_with(register).incr();
+                }
+                // Also remember locally when the next backup may start. Otherwise, if the cluster
+                // failed to record this attempt, the next one would start immediately.
+                next_attempt_at = began + pause_after(&schedule, config);
+                Some(Arc::new(schedule))
+            }
         };
 
         if updated != stored {
             store_schedule(server, updated).await;
         }
         sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// What one round of `make_backups` does.
+enum Action {
+    /// Do nothing, because this server does not lead, or its last attempt was too recent.
+    Wait,
+    /// Delete the stored schedule, because the operator has set the interval to zero.
+    DeleteSchedule,
+    /// Make a backup, and record the result in the stored schedule.
+    BackUp,
+    /// No backup is due. Copy the configured interval into the stored schedule, in case the
+    /// operator has changed it.
+    CopyInterval,
+}
+
+fn next_action(
+    server: &Server,
+    stored: Option<&Schedule>,
+    interval_ms: u64,
+    next_attempt_at: Instant,
+) -> Action {
+    let is_due = stored.is_none_or(|schedule| schedule.is_due(wall_ms(), interval_ms));
+    if !server.status().is_leader {
+        Action::Wait
+    } else if interval_ms == 0 {
+        Action::DeleteSchedule
+    } else if Instant::now() < next_attempt_at {
+        Action::Wait
+    } else if is_due {
+        Action::BackUp
+    } else {
+        Action::CopyInterval
     }
 }
 
@@ -199,9 +231,10 @@ fn is_leader_with_schedule(server: &Server) -> bool {
 }
 
 /// Returns true if a backup loop must keep waking up on a timer: while backups are enabled, or
-/// while the loop has work left on the stored schedule, such as deleting it.
-fn needs_timer(config: &BackupConfig, must_handle_schedule: bool) -> bool {
-    is_on(config) || must_handle_schedule
+/// while the loop has work left on the stored schedule. For `make_backups`, that work is to delete
+/// the schedule. For `warn_if_late`, it is to watch whether the schedule becomes overdue.
+fn needs_timer(config: &BackupConfig, has_work_left: bool) -> bool {
+    is_on(config) || has_work_left
 }
 
 /// Warns if this server has backups enabled, but the cluster has never recorded one. This happens,
@@ -235,8 +268,8 @@ async fn attempt(
 ) -> Schedule {
     let config = &runtime_config.backup;
     let interval_ms = whole_ms(config.interval);
-    // The schedule's `since_ms` is the time from which the next backup interval is counted. If this
-    // attempt succeeds, that is the time at which the attempt started.
+    // The next interval is counted from `since_ms`: the start of the last successful backup or, if
+    // none has succeeded yet, of the first attempt.
     let since_ms = wall_ms();
     let fresh = Schedule {
         interval_ms,
@@ -300,7 +333,7 @@ async fn warn_if_late(server: &Server, configs: &Configs) {
             );
             sleep(WARNING_INTERVAL).await;
         }
-        sleep(2 * CHECK_INTERVAL).await;
+        sleep(LATE_CHECK_INTERVAL).await;
     }
 }
 

@@ -35,6 +35,8 @@ pub struct Block {
     updater: Updater,
     /// The earliest time for the next update. `None` until the first update has run.
     next_at: Option<Instant>,
+    /// The error whose text is in the updater's status. It keeps the cause apart from a command's
+    /// output, so that the log can leave that output out.
     last_error: UpdateError,
 }
 
@@ -43,12 +45,12 @@ struct DesiredFiles {
     version: KeysVersion,
     /// The names of the KV keys, and the cluster that they were read from. Both are saved in the
     /// ledger.
-    keys: HeldKeys,
+    held_keys: HeldKeys,
     files: Files,
 }
 
 /// A change to the synced files that has been prepared. The user's check command has not run yet,
-/// and no file has been replaced.
+/// and no synced file has been replaced.
 struct Staged {
     folder: Folder,
     /// The changes to apply, or `None` if the files are already up to date.
@@ -105,6 +107,7 @@ impl Block {
             let wait_max = self.updater.retry_after().unwrap_or(COMPARE_INTERVAL);
             let _ = timeout(wait_max, self.inputs.changed()).await;
         } else if self.updater.owes_reload() {
+            // Before the first update, a reload is owed only if an earlier process was interrupted.
             self.recover().await;
         }
         let before = self.status().clone();
@@ -125,7 +128,8 @@ impl Block {
     /// steps and reports their errors.
     async fn recover(&mut self) {
         let settings = self.settings.clone();
-        let was_rolled_back = blocking(move || Ok(open(&settings)?.was_rolled_back)).await;
+        let was_rolled_back =
+            blocking(move || Ok(open_and_roll_back(&settings)?.was_rolled_back)).await;
         if was_rolled_back.unwrap_or(false) {
             let _ = commands::reload(&self.settings).await;
         }
@@ -156,36 +160,31 @@ impl Block {
             }
 
             // A `sync` block watches at most one KV prefix, so this map has at most one entry.
-            let keys = self
+            let kv = self
                 .inputs
                 .keys
                 .values()
                 .next()
                 .cloned()
                 .unwrap_or_default();
-            let held = keys.held();
+            let held_keys = kv.held();
             let (_, file_name) = split_destination(&self.settings);
             let (Some(template_path), Some(file_name)) = (&self.settings.template, file_name)
             else {
                 // Without a template, each key becomes one file.
                 return Ok(DesiredFiles {
-                    version: keys.version,
-                    keys: held,
-                    files: keys.values,
+                    version: kv.version,
+                    held_keys,
+                    files: kv.values,
                 });
             };
 
-            let job = self.template_job(template_path, keys.values);
-            let failed = |output| {
-                let error = UpdateError {
-                    output,
-                    ..UpdateError::from("the template failed".to_owned())
-                };
-                (Some(keys.version.clone()), error)
-            };
-            // Do not return the error in `output` yet. The template may have failed only because it
-            // uses a service whose instances have not been fetched.
-            let (output, used_services) = render_process::render(&job).await.map_err(failed)?;
+            let job = self.template_job(template_path, kv.values);
+            let failed = |output| (Some(kv.version.clone()), template_error(output));
+            // The outer error means that there is no result at all. The template's own error, in
+            // `rendered`, is returned later, because it may be due to a service that is not
+            // fetched yet.
+            let (rendered, used_services) = render_process::render(&job).await.map_err(failed)?;
 
             let watched = self.inputs.followed_services();
             if !used_services.is_subset(&watched) {
@@ -201,13 +200,13 @@ impl Block {
                 // If the agent has refused to return a service, for example because of ACLs, a
                 // retry is unlikely to help. Only then is this version of the KV keys marked as
                 // failed.
-                let failed_version = error.is_refusal.then_some(keys.version);
+                let failed_version = error.is_refusal.then_some(kv.version);
                 return Err((failed_version, error.text.clone().into()));
             }
-            let files = [(file_name.to_owned(), output.map_err(failed)?)].into();
+            let files = [(file_name.to_owned(), rendered.map_err(failed)?)].into();
             return Ok(DesiredFiles {
-                version: keys.version,
-                keys: held,
+                version: kv.version,
+                held_keys,
                 files,
             });
         }
@@ -241,40 +240,40 @@ impl Block {
             let settings = self.settings.clone();
             let desired = desired.clone();
             let owes_reload = self.updater.owes_reload();
-            // `Step::Stage` (the last arm) prepares the new files, and yields `Ok(false)` if the
-            // files on disk are already up to date. The other steps yield `Ok(true)` on success.
+            // The updater asks for `Check` and `Rename` only after `Stage` has found changes.
             let result = match (step, staged.clone()) {
-                (Step::Check, Some(staged)) => commands::check(&settings, &staged.check_copy)
-                    .await
-                    .map(|()| true),
-                (Step::Rename, Some(staged)) => blocking(move || staged.rename_into_place())
-                    .await
-                    .map(|()| true),
-                (Step::Reload, _) => commands::reload(&settings).await.map(|()| true),
-                _ => match blocking(move || Staged::new(&settings, &desired, owes_reload)).await {
-                    Ok(new) => {
-                        let has_changes = new.changes.is_some();
-                        staged = Some(Arc::new(new));
-                        Ok(has_changes)
-                    }
-                    Err(error) => Err(error),
-                },
+                (Step::Stage, _) | (Step::Check | Step::Rename, None) => {
+                    let staging = blocking(move || Staged::new(&settings, &desired, owes_reload));
+                    staging.await.map(|new| staged = Some(Arc::new(new)))
+                }
+                (Step::Check, Some(staged)) => commands::check(&settings, &staged.check_copy).await,
+                (Step::Rename, Some(staged)) => blocking(move || staged.rename_into_place()).await,
+                (Step::Reload, _) => commands::reload(&settings).await,
             };
-            let outcome = result.as_ref().copied().map_err(ToString::to_string);
-            next_step = self.updater.next(step, outcome);
-            match result {
-                // `self.updater.next` has marked this version of the KV keys as failed, but the
-                // keys did not cause this temporary error. Overwrite the status, so that it shows
-                // only the error.
-                Err(error) if error.is_transient => self.fail(None, error),
-                Err(error) => self.last_error = error,
-                Ok(_) => self.last_error = UpdateError::default(),
-            }
+            let has_changes = staged
+                .as_ref()
+                .is_some_and(|staged| staged.changes.is_some());
+            next_step = self.finish_step(step, result.map(|()| has_changes));
         }
         if let Some(staged) = staged {
             let owes_reload = self.updater.owes_reload();
             let _ = spawn_blocking(move || staged.clean_up(owes_reload)).await;
         }
+    }
+
+    /// Records the result of `step`, and returns the next step. A success says whether the staged
+    /// files differ from those on disk, which the updater considers only after `Step::Stage`.
+    fn finish_step(&mut self, step: Step, result: Result<bool, UpdateError>) -> Option<Step> {
+        let outcome = result.as_ref().copied().map_err(ToString::to_string);
+        let next_step = self.updater.next(step, outcome);
+        match result {
+            // The updater has marked this version of the KV keys as failed, but the keys did not
+            // cause this temporary error. Overwrite the status, so that it shows only the error.
+            Err(error) if error.is_transient => self.fail(None, error),
+            Err(error) => self.last_error = error,
+            Ok(_) => self.last_error = UpdateError::default(),
+        }
+        next_step
     }
 }
 
@@ -285,7 +284,7 @@ impl Staged {
         owes_reload: bool,
     ) -> Result<Staged, UpdateError> {
         let mut staged = Staged {
-            folder: open(settings)?,
+            folder: open_and_roll_back(settings)?,
             changes: None,
             check_copy: PathBuf::new(),
         };
@@ -299,6 +298,8 @@ impl Staged {
     /// Compares the `desired` files with those on disk. If they differ, locks the directory and
     /// stores the differences in `self.changes`. If a check command is configured, also writes a
     /// temporary copy of the new files for it to validate.
+    ///
+    /// If only the ledger differs, it is written at once, and `self.changes` stays `None`.
     fn prepare(
         &mut self,
         settings: &SyncSettings,
@@ -309,7 +310,7 @@ impl Staged {
         let ledger = Ledger::read(folder, settings.prefix_text())?;
         let keys_to_record = ledger
             .keys
-            .replaced_by(desired.keys.clone())
+            .replaced_by(desired.held_keys.clone())
             .map_err(|lost| lost_key_error(&lost, path, folder))?;
 
         // Delete a file only if an earlier sync wrote it for a KV key. A template always writes the
@@ -370,6 +371,13 @@ impl Staged {
     }
 }
 
+fn template_error(output: String) -> UpdateError {
+    UpdateError {
+        output,
+        ..UpdateError::from("the template failed".to_owned())
+    }
+}
+
 /// Builds the error for a KV key that was synced to a file, and has since vanished from the cluster
 /// without evidence that someone deleted it. The cluster may have lost its data, for example by
 /// being rebuilt, so the files are kept as they are. `path` is the directory of `folder`.
@@ -389,7 +397,8 @@ fn lost_key_error(lost: &LostKey, path: &Path, folder: &Folder) -> UpdateError {
     }
 }
 
-fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
+/// Opens the directory that a `sync` block writes to, and rolls back an interrupted update in it.
+fn open_and_roll_back(settings: &SyncSettings) -> Result<Folder, UpdateError> {
     let (path, file_name) = split_destination(settings);
     let mode = settings.mode_bits()?;
     let owner = Owner::find(&settings.owner)?;

@@ -1,10 +1,13 @@
 //! Access control in the HTTP API. The servers authorise access to replicated data, so most
-//! requests pass through unchecked. This module checks the permissions that the route table demands
-//! for the agent's own data, refuses a request that cannot succeed before its long body is read,
-//! and adds the reason to each refusal.
+//! requests pass through unchecked. A route's *demand* (a `Permission`) says what this agent does:
 //!
-//! `run` wraps each handler. It calls `check`, which fetches the caller's permissions, and lets
-//! `decide` compare them with the route's demand.
+//! - `Needs`, `OfPath`: it checks the access, for its own node name or for the name in the path.
+//! - `Named`, `Rows`, `Token`: the check happens later, where the data is read or written. If the
+//!   body is long, the agent tries to refuse a hopeless request early, without reading that body.
+//! - `Open`: nothing.
+//!
+//! `run` wraps each handler. It calls `check`, which fetches the caller's `Permissions` and lets
+//! `decide` compare them with the demand. `refusal_response` adds the reason to a refusal.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -144,9 +147,9 @@ pub async fn run(
     action: &Action,
     mut call: Call,
 ) -> Result<Reply, HttpError> {
-    let has_token = !call.caller.is_anonymous();
+    let has_own_token = !call.caller.is_anonymous();
     let is_read = call.method == Method::GET;
-    if !has_token {
+    if !has_own_token {
         call.caller = api.security.access.default_token();
     }
     if call.caller.is_anonymous() {
@@ -155,13 +158,12 @@ pub async fn run(
 
     let checked = match action.permission {
         Permission::Open => Ok(()),
-        // For these kinds of route, the ACL token is checked later, when the data is read or
-        // written. An early check is only worthwhile if the request has a long body, because the
-        // agent can then refuse it without reading that body.
+        // The ACL token is checked later, when the data is read or written. An early check is
+        // worthwhile only if it saves reading a long body.
         Permission::Rows(_) | Permission::Named(..) | Permission::Token if call.body.is_short() => {
             Ok(())
         }
-        permission => Box::pin(check(api, permission, &call)).await,
+        demand => Box::pin(check(api, demand, &call)).await,
     };
     let audit_notes = call.notes.clone();
     let answer = match checked {
@@ -178,6 +180,18 @@ pub async fn run(
     };
     audit_notes.denied();
     error.has_meta = is_read && denial_has_meta(route);
+    refusal_response(route, error, denial, has_own_token)
+}
+
+/// Builds the response to a request that access control has refused. If the request has brought its
+/// own token, a header names the missing permission. That refusal is returned as `Ok`, because the
+/// header is added to a `Reply`.
+fn refusal_response(
+    route: &Route,
+    mut error: HttpError,
+    denial: Denial,
+    has_own_token: bool,
+) -> Result<Reply, HttpError> {
     tracing::debug!(route = route.pattern, %denial, "access control refused a request");
     let Denial::Missing(missing) = denial else {
         // Consul's event route reports an unknown token with status 500.
@@ -191,7 +205,7 @@ pub async fn run(
         // `Denial::ServersOnly` is used only for its message, which is just "Permission denied".
         error.text = Denial::ServersOnly.to_string().into();
     }
-    if !has_token {
+    if !has_own_token {
         return Err(error);
     }
     Ok(with_reason(error.into(), &missing))
@@ -213,10 +227,10 @@ pub async fn with_txn_reason(
     outcome: &TxnOutcome,
     reply: Reply,
 ) -> Reply {
-    // A request without an ACL token has already been given the agent's default token, so that
-    // token counts as none.
-    let has_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
-    if !has_token || !outcome.is_denied() {
+    // By now, `run` has given a request without an ACL token the agent's default token. So that
+    // token does not count as the request's own.
+    let has_own_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
+    if !has_own_token || !outcome.is_denied() {
         return reply;
     }
     let Ok(permissions) = permissions(api, caller).await else {
@@ -256,13 +270,13 @@ fn ascii(text: &str) -> String {
     escaped
 }
 
-/// Checks that the caller's ACL token has the `permission` that a route requires, before the
+/// Checks that the caller's ACL token meets the `demand` of a route, before the
 /// route's handler runs. The agent must do this itself for data that only it holds, because no
 /// server sees those requests.
-async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), HttpError> {
+async fn check(api: &Api, demand: Permission, call: &Call) -> Result<(), HttpError> {
     let first_decision = {
         let cached = permissions(api, &call.caller).await?;
-        decide(api, permission, call, &cached)
+        decide(api, demand, call, &cached)
     };
     let Err(denial) = first_decision else {
         return Ok(());
@@ -274,22 +288,22 @@ async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), Htt
             .permissions(call.caller.clone(), Consistency::Default)
             .await
     {
-        return Ok(decide(api, permission, call, &newest)?);
+        return Ok(decide(api, demand, call, &newest)?);
     }
     Err(denial.into())
 }
 
-/// Decides whether the caller's `permissions` meet the route's demand, `permission`. `call.rest` is
+/// Decides whether the caller's `permissions` meet the route's `demand`. `call.rest` is
 /// the part of the path after the route's pattern, such as a key or a name.
 fn decide(
     api: &Api,
-    permission: Permission,
+    demand: Permission,
     call: &Call,
     permissions: &Permissions,
 ) -> Result<(), Denial> {
     // The KV handlers resolve `.`, `..` and empty segments in a key, so check that same key.
     let key = clean(&call.rest);
-    match permission {
+    match demand {
         Permission::Needs(resource, access) => {
             permissions.require(resource.need(access, &api.config.node.name))
         }
@@ -310,18 +324,22 @@ fn decide(
         {
             Err(permissions.denial(first.need(access, "")))
         }
-        // Nothing more can be checked here. The route either needs no permission, or needs only a
-        // valid token, which has been verified above. Or its permission depends on details of the
-        // request, and the handler or a server checks it later.
-        _ => Ok(()),
+        // The path has no name, the token may have the access, or the route needs at most a valid
+        // token, which `check` has verified. The handler or a server makes any further check.
+        Permission::OfPath(..)
+        | Permission::Named(..)
+        | Permission::Rows(_)
+        | Permission::Token
+        | Permission::Open => Ok(()),
     }
 }
 
 /// Records the client address of a request that has no token, and the permission that it needs.
 /// This does not decide on access. It shows operators which clients a default ACL policy of `deny`
 /// would lock out.
-fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
-    let need = match permission {
+fn note_anonymous(api: &Api, demand: Permission, call: &Call) {
+    let need = match demand {
+        // These demands name no kind of resource, so there is nothing to record.
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
         // ACL rules for sessions are written per node name, but the URL has only a session id. This

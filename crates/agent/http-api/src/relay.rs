@@ -47,6 +47,9 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(3);
 /// makes load balancers prefer other instances. The TTL is so long that it never expires.
 const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
 
+/// Stands in for the id of a service instance in a request that is about the node itself.
+const WHOLE_NODE: &str = "";
+
 /// Sends a request through the leader to the agent of another node, and waits for its answer.
 ///
 /// # Errors
@@ -132,6 +135,8 @@ async fn answer_all(api: &Api) -> Result<(), ClusterError> {
         return Ok(());
     };
     for request in requests {
+        // A relayed request does not carry its sender's address, so it cannot be matched against
+        // the networks that may write.
         let restricts_writers = !api.config.http.allow_write_from.is_empty();
         let answer = if request.work.is_write() && restricts_writers {
             refusal("allow_write_http_from")
@@ -174,17 +179,20 @@ fn refusal(setting: &str) -> RelayedAnswer {
     }
 }
 
-/// Returns the path in the agent's own API that does the same as a relayed request.
+/// Returns the path in the agent's own API that does the same as a relayed request, so that
+/// `block_endpoints` can be applied to it. For some routes, this is only the fixed start of the
+/// path.
 pub fn own_route(request: &RelayedRequest) -> String {
     let id = request.instance.as_ref().map(|(_, id)| id.as_str());
-    match (&request.work, id.unwrap_or_default()) {
-        (NodeWork::Maintain { .. }, "") => "/v1/agent/maintenance".to_owned(),
+    match (&request.work, id.unwrap_or(WHOLE_NODE)) {
+        (NodeWork::Maintain { .. }, WHOLE_NODE) => "/v1/agent/maintenance".to_owned(),
         (NodeWork::Maintain { .. }, id) => format!("/v1/agent/service/maintenance/{id}"),
         (NodeWork::Drain { enable: true }, _) => "/v1/agent/check/register".to_owned(),
         (NodeWork::Drain { enable: false }, _) => "/v1/agent/check/deregister/".to_owned(),
         (NodeWork::Deregister, id) => format!("/v1/agent/service/deregister/{id}"),
+        // That route also shows the recent runs of health checks.
         (NodeWork::Runs, _) => "/v1/agent/why/service/".to_owned(),
-        (NodeWork::LoadBalancers, "") => "/v1/agent/load-balancers".to_owned(),
+        (NodeWork::LoadBalancers, WHOLE_NODE) => "/v1/agent/load-balancers".to_owned(),
         (NodeWork::LoadBalancers, _) => "/v1/agent/xds".to_owned(),
     }
 }
@@ -193,53 +201,79 @@ pub fn own_route(request: &RelayedRequest) -> String {
 async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     let local = api.local.as_ref().ok_or(ClusterError::Stopping)?;
     let id = instance_id(local, request)?;
-    let is_for_node = id.is_empty();
-    let drain_check = format!("{SERVICE_DRAIN_CHECK}{id}");
     let change = match &request.work {
+        // The recent results of the health checks.
         NodeWork::Runs => return json(&local.runs(id).await?),
-        NodeWork::LoadBalancers if !is_for_node => return json(&proxy_status(api, id)),
-        NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
-        NodeWork::Maintain { enable, reason } => {
-            // Maintenance adds a check, and writing that to the catalog needs an ACL token. For an
-            // instance, `Anonymous` makes the agent use the token with which the instance was
-            // registered.
-            let (service, token) = if is_for_node {
-                (None, api.security.access.agent_token())
-            } else {
-                (Some(id.into()), Caller::Anonymous)
-            };
-            Request::Maintain {
-                service,
-                enable: *enable,
-                reason: reason.clone(),
-                token,
+        NodeWork::LoadBalancers => return balancing_status(api, id),
+        NodeWork::Maintain { enable, reason } => Request::Maintain {
+            service: (id != WHOLE_NODE).then(|| id.into()),
+            enable: *enable,
+            reason: reason.clone(),
+            token: maintenance_token(api, id),
+        },
+        NodeWork::Drain { enable: true } => register_drain_check(require_instance(id)?),
+        NodeWork::Drain { enable: false } => {
+            let check_id = drain_check_id(require_instance(id)?);
+            if !local.checks().contains_key(&check_id) {
+                return Ok(String::new());
             }
+            Request::DeregisterCheck(check_id.into())
         }
-        // Draining and deregistering apply only to an instance.
-        _ if is_for_node => return Err(HttpError::bad(messages::MISSING_SERVICE_ID)),
-        NodeWork::Drain { enable: true } => Request::RegisterCheck(Box::new(CheckRegistration {
-            id: drain_check,
-            service_id: id.to_owned(),
-            name: DRAIN_NAME.to_owned(),
-            notes: DRAIN_NOTES.to_owned(),
-            status: STATUS_WARNING.to_owned(),
-            ttl: DRAIN_TTL,
-            ..CheckRegistration::default()
-        })),
-        NodeWork::Drain { enable: false } if !local.checks().contains_key(&drain_check) => {
-            return Ok(String::new());
-        }
-        NodeWork::Drain { enable: false } => Request::DeregisterCheck(drain_check.into()),
-        NodeWork::Deregister => Request::DeregisterService(id.into()),
+        NodeWork::Deregister => Request::DeregisterService(require_instance(id)?.into()),
     };
     local.request(change).await?;
     log_change(request, id);
     Ok(String::new())
 }
 
-/// Logs that a request has changed the instance `id`, or the node if `id` is empty.
+/// Returns the status of the node's load balancers as JSON. If `id` names an instance, that is
+/// taken for a mesh proxy, and the status of its xDS streams is returned instead.
+fn balancing_status(api: &Api, id: &str) -> Result<String, HttpError> {
+    if id == WHOLE_NODE {
+        json(&api.monitoring.load_balancers.status())
+    } else {
+        json(&proxy_status(api, id))
+    }
+}
+
+/// Returns the ACL token with which the check for maintenance mode is written to the catalog.
+fn maintenance_token(api: &Api, id: &str) -> Caller {
+    if id == WHOLE_NODE {
+        api.security.access.agent_token()
+    } else {
+        // This makes the agent use the token with which the instance was registered.
+        Caller::Anonymous
+    }
+}
+
+/// Returns `id`, or fails if the request is about the whole node instead of an instance.
+fn require_instance(id: &str) -> Result<&str, HttpError> {
+    if id == WHOLE_NODE {
+        return Err(HttpError::bad(messages::MISSING_SERVICE_ID));
+    }
+    Ok(id)
+}
+
+fn drain_check_id(instance_id: &str) -> String {
+    format!("{SERVICE_DRAIN_CHECK}{instance_id}")
+}
+
+/// Builds the request that drains an instance, by giving it a check in the warning state.
+fn register_drain_check(instance_id: &str) -> Request {
+    Request::RegisterCheck(Box::new(CheckRegistration {
+        id: drain_check_id(instance_id),
+        service_id: instance_id.to_owned(),
+        name: DRAIN_NAME.to_owned(),
+        notes: DRAIN_NOTES.to_owned(),
+        status: STATUS_WARNING.to_owned(),
+        ttl: DRAIN_TTL,
+        ..CheckRegistration::default()
+    }))
+}
+
+/// Logs that a request has changed the instance `id`, or the whole node.
 fn log_change(request: &RelayedRequest, id: &str) {
-    let service = if id.is_empty() { None } else { Some(id) };
+    let service = (id != WHOLE_NODE).then_some(id);
     let action = match request.work {
         NodeWork::Maintain { enable: true, .. } => "start maintenance",
         NodeWork::Maintain { .. } => "end maintenance",
@@ -270,12 +304,12 @@ fn proxy_status(api: &Api, id: &str) -> Vec<XdsClient> {
     clients
 }
 
-/// Returns the id of the instance that a request is for, or an empty string if it is for the node.
+/// Returns the id of the instance that a request is for, or `WHOLE_NODE`.
 /// The instance must belong to the service in the request, because the caller's permission was
 /// checked for that service's name.
 fn instance_id<'a>(local: &Local, request: &'a RelayedRequest) -> Result<&'a str, HttpError> {
     let Some((service, id)) = &request.instance else {
-        return Ok("");
+        return Ok(WHOLE_NODE);
     };
     match local.service(id.as_str()) {
         Some(row) if row.service == *service => Ok(id.as_str()),

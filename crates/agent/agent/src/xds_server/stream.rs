@@ -4,6 +4,10 @@
 //! `Streams::open` reads the first request and checks the client's token. `Stream::run` then sends
 //! whatever the client lacks, waits for a request, a change or a timer, and repeats. A stream
 //! always ends with a gRPC `Status`, which is returned as an error even if its code is `Ok`.
+//!
+//! A client without a token uses the agent's default token, and is made to reconnect when that is
+//! replaced. A mesh proxy first stays until the new token is known to have `service:write`, or it
+//! might fail to reconnect and miss changes of intentions.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -18,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tribune_base::task::{Task, boxed};
 use tribune_http_api::api::xds::Presence;
-use tribune_http_api::{ApiHandle, access};
+use tribune_http_api::{Api, ApiHandle, access};
 use tribune_http_endpoints::mesh::proxy;
 use tribune_http_server::params::Params;
 use tribune_mesh_control::updater::ProxyRequest;
@@ -50,7 +54,8 @@ type Call = (hyper::Request<RecvStream>, SendResponse<Bytes>);
 /// The limits and metrics that all xDS streams of an agent share.
 pub(super) struct Streams {
     pub handle: Arc<ApiHandle>,
-    /// Limits the number of open streams to `STREAMS_MAX`. Each stream holds one permit.
+    /// Limits the number of open streams to `STREAMS_MAX`. A stream takes its permit only after
+    /// its token has been checked. Until then, `opening_bytes` limits it.
     stream_slots: Semaphore,
     /// Limits the memory that clients can occupy before their token has been checked. Until its
     /// first request is complete, a stream holds one permit for each byte that it has received.
@@ -85,9 +90,9 @@ impl Streams {
         let protocol = Protocol::of_path(head.uri.path());
         let caller = access::caller(&Params::parse(""), &head.headers);
         boxed(async move {
-            // For reporting the final status: the client's name in the log, and the writer of the
-            // response's body. Both stay unset if the block below fails early.
+            // The client's name for the log. It is empty until the first request has been read.
             let mut id = String::new();
+            // Writes the response's body. It is `None` until the response's headers have been sent.
             let mut sender = None;
             let Err(status) = async {
                 let message = "this port serves only the aggregated discovery service of xDS v3";
@@ -103,9 +108,10 @@ impl Streams {
                 stream.run(sender.insert(body_sender)).await
             }
             .await;
-            let is_refused =
+            // Each failure is logged as a refusal, even that of a stream which had been accepted.
+            let has_failed =
                 status.code != Code::Ok && !self.handle.api().lifecycle.ending.is_cancelled();
-            if is_refused {
+            if has_failed {
                 self.report_refusal(address, &id, &status.message);
             }
             send_final_status(&status, sender, &mut respond);
@@ -139,11 +145,11 @@ impl Streams {
         id: &mut String,
     ) -> Result<Stream<'_>, Status> {
         let timed_out = |_| Status::new(Code::DeadlineExceeded, "the client has sent no request");
-        let mut first = timeout(WAIT_MAX, requests.next())
+        let mut first_request = timeout(WAIT_MAX, requests.next())
             .await
             .map_err(timed_out)??;
         let api = self.handle.api();
-        let node = first.node.take().unwrap_or_default();
+        let node = first_request.node.take().unwrap_or_default();
         id.clone_from(&node.id);
 
         // Use the token in the headers, else the one in the request, else the agent's default.
@@ -152,24 +158,16 @@ impl Streams {
             .find(|token| !token.is_anonymous());
         let uses_default = given_token.is_none();
         let caller = given_token.unwrap_or_else(|| api.security.access.default_token());
-        let mut tokens = api.security.access.tokens.subscribe();
-        let current_token = caller.clone();
-        // A client that uses the agent's default token should reconnect when an operator replaces
-        // that token. For a client with its own token, this future stays pending.
-        let token_replacement = boxed(async move {
-            let _ = tokens
-                .wait_for(|tokens| uses_default && tokens.default != current_token)
-                .await;
-        });
+        let token_replacement = default_token_replacement(&api, &caller, uses_default);
 
         let program = node.program.clone();
-        let request = ProxyRequest {
+        let subscription = ProxyRequest {
             caller: caller.clone(),
             // Reads the token that the client would get if it reconnected.
             next_caller: uses_default.then(|| proxy::default_token(&api)),
             // A proxy that resumes an earlier stream is already serving traffic, so the agent may
             // let it reconnect even if it has been deregistered in the meantime.
-            is_running: first.resumes(),
+            is_running: first_request.resumes(),
             // The xDS protocol makes a client acknowledge every configuration (plan).
             confirms_plans: true,
         };
@@ -178,14 +176,15 @@ impl Streams {
         // and calls fail in between. With `needs_preview`, the session first sends a dummy route
         // that no call matches, which makes grpc-go load the cluster in advance.
         session.needs_preview = program == "gRPC Go";
-        session.receive(first)?;
-        // Count the memory for the client's request against the mesh's memory budget.
+        session.receive(first_request)?;
+        // Count two things against the mesh's memory budget: the names of the client's services,
+        // and the session's protocol state.
         requests.count_names(&node.services);
         requests.count_session(&session)?;
 
-        let start = Subject::start(api.clone(), request, node, self.service_slots.clone());
-        // The `?` applies only to buffering the client's further requests. A failed start is
-        // returned later, because the audit log must record it too.
+        let start = Subject::start(api.clone(), subscription, node, self.service_slots.clone());
+        // `during` buffers the client's further requests while `start` runs, and the `?` is for
+        // that buffering. A failed start is returned only after the audit log has recorded it.
         let started = requests.during(start).await?;
         tribune_http_api::audit_xds(
             &api,
@@ -278,15 +277,14 @@ impl Stream<'_> {
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
-                    // The agent has verified that the new default token may run this mesh proxy,
-                    // and has stopped the updates for the old token. Make the proxy reconnect.
+                    // The subject stops a mesh proxy's updates once it has verified the new default
+                    // token. So after a replacement, any error is taken as the cue to reconnect.
                     Err(_) if self.is_token_replaced => return Err(token_replaced()),
                     changed => changed?,
                 },
                 () = &mut self.token_replacement, if !self.is_token_replaced => {
-                    // End the stream, so that the client reconnects with the new default token. A
-                    // mesh proxy stays until that token is known to have `service:write`, or it
-                    // might fail to reconnect and miss changes of intentions.
+                    // Only a mesh proxy waits for the new default token to be verified. Other
+                    // clients reconnect at once.
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }
@@ -348,6 +346,18 @@ impl Stream<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns a future that completes when the agent's default token no longer equals `token`. If the
+/// client has its own token (`uses_default` is false), a change of the default is ignored.
+fn default_token_replacement(api: &Api, token: &Caller, uses_default: bool) -> Task {
+    let mut tokens = api.security.access.tokens.subscribe();
+    let token = token.clone();
+    boxed(async move {
+        let _ = tokens
+            .wait_for(|tokens| uses_default && tokens.default != token)
+            .await;
+    })
 }
 
 /// Sends a response in parts, no faster than the client reads it.

@@ -1,11 +1,11 @@
 //! Reads the service mesh records of Consul's archives, and writes the records of the built-in CA.
-//!
-//! An archive holds Consul's *records*, which an import turns into Tribune's *rows*. The CA
-//! (certificate authority) is spread over three kinds of records: roots, keys and settings.
+//! An import turns Consul's *records* into Tribune's *rows*. The CA (certificate authority) is
+//! spread over three kinds of records: roots, keys and settings.
 //!
 //! An export adds the active root's key and certificate to the CA settings, because Consul reads
 //! them from there. An import removes them again, so that the API does not show them as the
-//! operator's settings. `EXPORTED_ROOT` and `added_by_tribune` mark what was added.
+//! operator's. `added_by_tribune` names them. Consul ignores that field, so `EXPORTED_ROOT` also
+//! marks them, for an archive that Consul has restored and saved again.
 //!
 //! Invariant: an intention is read with all of its fields, or the archive is refused.
 
@@ -42,6 +42,12 @@ const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
 /// to the settings. Consul stores this marker although it does not know it, so it survives even if
 /// Consul restores the archive and saves a new one.
 const EXPORTED_ROOT: &str = "ExportedRootID";
+/// The expiry time of earlier leaf certificates, in seconds since 1970, for a CA whose root has
+/// never been replaced. It lies in the past, so that nothing waits for such certificates.
+const NO_EARLIER_LEAVES: i64 = 0;
+/// The kinds of configuration entries that Tribune can decode, but does not support. An import
+/// leaves them out.
+const UNSUPPORTED_KINDS: [&str; 3] = ["bound-api-gateway", "sameness-group", "rate-limit"];
 /// The CA settings that hold the active root's key and certificate.
 const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
 /// The message for the operator when Tribune imports a Consul snapshot, but cannot take over the
@@ -58,7 +64,7 @@ pub(super) struct MeshRecords {
     intentions: SortedMap<String, Vec<ApiIntention>>,
     roots: Vec<RootRecord>,
     keys: Vec<KeyRecord>,
-    config: ConfigRecord,
+    ca_config: ConfigRecord,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -104,6 +110,7 @@ struct ConfigRecord {
     /// The names of the CA settings that an export has added to `config`, so that an import can
     /// remove them. Consul ignores this field.
     added_by_tribune: Vec<String>,
+    /// The CA's settings, by name.
     config: RawConfig,
 }
 
@@ -111,13 +118,15 @@ impl ConfigRecord {
     /// Returns the CA settings that an operator has made, without the root's key and certificate
     /// that an export from Tribune has added.
     fn operator_settings(&self, active_root: &RootRecord) -> RawConfig {
-        let mut config = self.config.clone();
-        config.retain(|name, _| !self.added_by_tribune.contains(name));
-        let exported_root = config.shift_remove(EXPORTED_ROOT);
+        let mut settings = self.config.clone();
+        // In an archive that comes directly from Tribune, the additions are listed by name.
+        settings.retain(|name, _| !self.added_by_tribune.contains(name));
+        // In one that Consul has saved again, only the marker among the settings is left.
+        let exported_root = settings.shift_remove(EXPORTED_ROOT);
         if exported_root.is_some_and(|id| id == active_root.id) {
-            config.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
+            settings.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
         }
-        config
+        settings
     }
 
     fn leaf_ttl_s(&self) -> i64 {
@@ -165,7 +174,7 @@ impl MeshRecords {
             CA_ROOT => self.roots.push(decode_record(record)?),
             CA_KEY => self.keys.push(decode_record(record)?),
             // The only remaining type of mesh record is `CA_CONFIG`.
-            _ => self.config = decode_record(record)?,
+            _ => self.ca_config = decode_record(record)?,
         }
         Ok(Vec::new())
     }
@@ -189,10 +198,13 @@ impl MeshRecords {
     /// Returns the rows of the archive's CA, or `None` if Tribune cannot take that CA over.
     fn ca_rows(&self) -> Option<Vec<Row>> {
         let active = self.roots.iter().find(|root| root.active)?;
-        let key_in_settings = decode_record(self.config.config.clone().into()).ok();
+        let key_in_settings = decode_record(self.ca_config.config.clone().into()).ok();
         let key = self.private_key_of(active, key_in_settings.as_ref())?;
         let is_p256 = active.private_key_type == "ec" && active.private_key_bits == 256;
-        if self.config.provider != "consul" || !is_p256 || cluster_id(&active.root_cert).is_none() {
+        if self.ca_config.provider != "consul"
+            || !is_p256
+            || cluster_id(&active.root_cert).is_none()
+        {
             return None;
         }
 
@@ -206,11 +218,13 @@ impl MeshRecords {
         let inactive_rows = inactive.into_iter().map(|root| root_row(root, no_key));
         let mut rows: Vec<_> = inactive_rows.chain([root_row(active, key)]).collect();
 
-        let config = self.config.operator_settings(active);
+        let settings = self.ca_config.operator_settings(active);
+        let settings_json = Value::from(settings).to_string();
+        // The leaves of a replaced root count as expired two leaf lifetimes after the rotation.
+        let leaves_end_s = last_rotation_s.map(|at_s| at_s + 2 * self.ca_config.leaf_ttl_s());
         let ca = MeshCa {
-            config: Some(Secret::new(Value::from(config).to_string())),
-            earlier_leaves_end_s: last_rotation_s
-                .map_or(0, |at_s| at_s + 2 * self.config.leaf_ttl_s()),
+            config: Some(Secret::new(settings_json)),
+            earlier_leaves_end_s: leaves_end_s.unwrap_or(NO_EARLIER_LEAVES),
             cross_signed: active.intermediate_certs.concat(),
             ..MeshCa::default()
         };
@@ -233,7 +247,8 @@ impl MeshRecords {
     }
 }
 
-/// Combines the intentions of one destination into the row of a `service-intentions` entry.
+/// Combines the intentions of one destination into the row of a `service-intentions` entry. A row
+/// has only one pair of Raft indexes, so it gets those of the first intention.
 fn intentions_row(intentions: Vec<ApiIntention>) -> Row {
     let first = intentions.first().cloned().unwrap_or_default();
     let indexes = Indexes {
@@ -275,8 +290,7 @@ fn read_entry(bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
     // Reading advances the slice, and the whole entry is decoded from `bytes` below.
     let mut unread = bytes;
     let kind = &*read_kind(&mut unread)?;
-    let is_supported = Entry::KINDS.contains(&kind)
-        && !["bound-api-gateway", "sameness-group", "rate-limit"].contains(&kind);
+    let is_supported = Entry::KINDS.contains(&kind) && !UNSUPPORTED_KINDS.contains(&kind);
     if !is_supported {
         contents.count_left_out(
             &format!("{kind} entries"),
@@ -393,35 +407,38 @@ fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
 
 /// Builds Consul's CA settings from the operator's, plus the key and certificate of `root`.
 fn config_record(configured: RawConfig, root: &CaRoot, cluster_id: String) -> ConfigRecord {
+    // An operator's key counts as their setting only together with their own root certificate.
+    // Without that certificate, both settings are marked as added.
     let has_root_cert = is_set(&configured, "RootCert");
+    let is_from_operator = |name: &str| is_set(&configured, name) && has_root_cert;
     let added_by_tribune = ROOT_SETTINGS
         .into_iter()
-        .filter(|name| !is_set(&configured, name) || !has_root_cert)
+        .filter(|name| !is_from_operator(name))
         .map(str::to_owned)
         .collect();
 
-    let mut config = RawConfig::new();
-    config.insert("LeafCertTTL".to_owned(), "72h".into());
-    config.insert("IntermediateCertTTL".to_owned(), "8760h".into());
-    config.extend(configured);
-    config.insert(
+    let mut settings = RawConfig::new();
+    settings.insert("LeafCertTTL".to_owned(), "72h".into());
+    settings.insert("IntermediateCertTTL".to_owned(), "8760h".into());
+    settings.extend(configured);
+    settings.insert(
         "PrivateKey".to_owned(),
         root.signing_key.expose().as_str().into(),
     );
-    config.insert("RootCert".to_owned(), root.root_cert.as_str().into());
+    settings.insert("RootCert".to_owned(), root.root_cert.as_str().into());
     if !has_root_cert {
-        config.insert(EXPORTED_ROOT.to_owned(), root.id.as_str().into());
+        settings.insert(EXPORTED_ROOT.to_owned(), root.id.as_str().into());
     }
     ConfigRecord {
         cluster_id,
         provider: "consul".to_owned(),
         added_by_tribune,
-        config,
+        config: settings,
     }
 }
 
-fn is_set(config: &RawConfig, name: &str) -> bool {
-    config
+fn is_set(settings: &RawConfig, name: &str) -> bool {
+    settings
         .get(name)
         .is_some_and(|value| !value.is_null() && value != "")
 }

@@ -1,11 +1,11 @@
-//! The rules of a valid configuration. `values` checks each value on its own, and `complete` checks
-//! the settings against each other. Rules about servers are in `cluster`, rules about listeners in
-//! `listen_addresses`. All rules run, so that one run reports all mistakes. The messages match
-//! Consul's wherever we have a recording.
+//! The rules of a valid configuration. `values` checks each value against its key's type, and then
+//! `complete` checks the settings against each other. Rules about servers are in `cluster`, rules
+//! about listeners in `listen_addresses`. All rules run, so that one run reports all mistakes. The
+//! messages match Consul's wherever we have a recording.
 //!
-//! Mistakes are collected in `Findings`: `value` adds an error for a value that is invalid by
-//! itself, `rule` one for what a rule forbids, and `warn` a warning. The functions named
-//! `complete_*` also fill in defaults and normalise values.
+//! Mistakes are collected in `Findings`: `value` adds an error for a malformed value, `rule` one
+//! for a value or combination that a rule forbids, and `warn` a warning. Functions named `check_*`
+//! only report, while those named `complete_*` also fill in defaults and normalise values.
 //!
 //! Source: transcripts/config/validate.txt, transcripts/cli/watch.txt.
 
@@ -213,7 +213,10 @@ fn is_turned_on(value: &Json) -> bool {
 }
 
 /// Computes the settings that depend on other settings, and checks that the settings are consistent
-/// with each other.
+/// with each other. `settings` holds the raw values from which `config` was built.
+///
+/// The steps report their findings in this order. The node is completed early, because later steps
+/// use its normalised datacenter.
 pub fn complete(
     config: &mut RuntimeConfig,
     settings: &Settings,
@@ -224,18 +227,10 @@ pub fn complete(
     check_ineffective_security(settings, findings);
     complete_node(&mut config.node, host, findings);
     kv_replication::complete(config, settings, host, findings);
-    cluster::role(&mut config.role, settings, host, findings);
-    cluster::gossip(&config.join, findings);
-    consul_agents::complete(config, settings, findings);
-    cluster::check_allowed_networks(config, host, findings);
-    for agent in &mut config.join.agents {
-        *agent = cluster::gossip_address(agent, &config.network);
-    }
+    complete_membership(config, settings, host, findings);
 
     complete_dns(&mut config.dns, &config.node.datacenter, findings);
-    if !config.ui.dir.is_empty() && !config.settings.is_set("ui_config.enabled") {
-        config.ui.enabled = true;
-    }
+    enable_ui_if_dir_is_set(&mut config.ui, settings);
     complete_ui(&mut config.ui, findings);
     check_flap(&config.flap, findings);
     check_rate_limits(&config.limits, settings, findings);
@@ -243,15 +238,45 @@ pub fn complete(
     telemetry::prefix_filter(&config.telemetry, findings);
     backup::complete(config, settings, findings);
     check_acl(settings, findings);
-    check_bootstrap_entries(
-        &settings.get::<Vec<Json>>("config_entries.bootstrap"),
-        findings,
-    );
+    let bootstrap_entries: Vec<Json> = settings.get("config_entries.bootstrap");
+    check_bootstrap_entries(&bootstrap_entries, findings);
     check_watches(config.watches.expose(), findings);
     if let Some(balancer) = built_in_balancer(config, settings) {
         config.load_balancers.push(balancer);
     }
 
+    complete_size_limits(config, findings);
+    check_services_and_checks(config, host, findings);
+    check_https(config, findings);
+    hardened::complete(config, findings);
+    cluster::refuse_unsupported(config, settings, host, findings);
+}
+
+/// Completes the settings for the agent's role, and for joining other agents.
+fn complete_membership(
+    config: &mut RuntimeConfig,
+    settings: &Settings,
+    host: Host,
+    findings: &mut Findings,
+) {
+    cluster::role(&mut config.role, settings, host, findings);
+    cluster::gossip(&config.join, findings);
+    consul_agents::complete(config, settings, findings);
+    cluster::check_allowed_networks(config, host, findings);
+    for agent in &mut config.join.agents {
+        *agent = cluster::gossip_address(agent, &config.network);
+    }
+}
+
+/// Enables the UI if it has a directory, unless `ui_config.enabled` is set explicitly.
+fn enable_ui_if_dir_is_set(ui: &mut UiConfig, settings: &Settings) {
+    if !ui.dir.is_empty() && !settings.is_set("ui_config.enabled") {
+        ui.enabled = true;
+    }
+}
+
+/// Fills in the default size limit of HTTP headers, and checks that of a health check's output.
+fn complete_size_limits(config: &mut RuntimeConfig, findings: &mut Findings) {
     if config.http.header_bytes_max == 0 {
         config.http.header_bytes_max = HEADER_BYTES_DEFAULT;
     }
@@ -261,46 +286,67 @@ pub fn complete(
              discard_check_output flag",
         );
     }
-    check_services_and_checks(config, host, findings);
+}
+
+/// Checks the TLS settings of the HTTPS port, if that port is in use.
+fn check_https(config: &RuntimeConfig, findings: &mut Findings) {
     if !config.network.https.is_empty()
         && let Err(error) = tls::provider(&config.https, "https")
     {
         findings.rule(error.to_string());
     }
-    hardened::complete(config, findings);
-    cluster::refuse_unsupported(config, settings, host, findings);
 }
 
 /// Reports the configured services and checks that the agent would refuse to register.
 fn check_services_and_checks(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) {
+    // `is_local` is true if the agent itself loads the configuration, and false for the `validate`
+    // command, which may check one that is meant for another machine.
+    if host.is_local {
+        check_services_for_agent(config, findings);
+    } else {
+        check_services_for_validate(config, findings);
+    }
+}
+
+fn check_services_for_agent(config: &RuntimeConfig, findings: &mut Findings) {
+    for refusal in local_services::refusals(config) {
+        // `NotFound` means that a check refers to a service that no configuration file defines. The
+        // service may have been registered through the API, which a starting agent learns later.
+        if !matches!(refusal, RequestError::NotFound(_)) {
+            findings.rule(refusal.to_string());
+        }
+    }
+}
+
+/// The `validate` command cannot see the agent's flags, which may enable script checks. So errors
+/// that go away with scripts enabled become one warning, and only the others are reported.
+fn check_services_for_validate(config: &mut RuntimeConfig, findings: &mut Findings) {
     let mut refusals = local_services::refusals(config);
-    let is_validate_command = !host.is_local;
     let may_be_about_scripts = refusals
         .iter()
         .any(|error| matches!(error, RequestError::Refused(_)));
-    if is_validate_command && may_be_about_scripts {
-        // Script checks may have been refused only because `validate` cannot see the flags that the
-        // agent will get. So validate again with scripts enabled. The errors that remain are real,
-        // and those that go away become one warning.
-        let was_enabled = std::mem::replace(&mut config.checks.enable_local_scripts, true);
-        let refusals_with_scripts = local_services::refusals(config);
-        config.checks.enable_local_scripts = was_enabled;
-        if refusals_with_scripts != refusals {
+    if may_be_about_scripts {
+        let remaining = refusals_with_scripts_enabled(config);
+        if remaining != refusals {
             findings.warn(
                 "there are checks that run programs: the agent needs -enable-local-script-checks, \
                  or enable_local_script_checks = true",
             );
         }
-        refusals = refusals_with_scripts;
+        refusals = remaining;
     }
     for refusal in refusals {
-        // `NotFound` means that a check refers to a service that no configuration file defines. The
-        // service may have been registered through the API, which a starting agent learns only
-        // later. So the agent ignores this error here, and only the `validate` command reports it.
-        if is_validate_command || !matches!(refusal, RequestError::NotFound(_)) {
-            findings.rule(refusal.to_string());
-        }
+        findings.rule(refusal.to_string());
     }
+}
+
+/// Returns the errors that the configured services and checks would have if script checks were
+/// enabled. `config` is changed only for the duration of the call.
+fn refusals_with_scripts_enabled(config: &mut RuntimeConfig) -> Vec<RequestError> {
+    let was_enabled = std::mem::replace(&mut config.checks.enable_local_scripts, true);
+    let refusals = local_services::refusals(config);
+    config.checks.enable_local_scripts = was_enabled;
+    refusals
 }
 
 /// Reports the keys of Consul Enterprise. Most only cause a warning, but network segments are

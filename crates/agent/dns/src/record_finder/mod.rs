@@ -3,8 +3,8 @@
 //! one. A name without a record of the type gets an empty answer with the SOA record.
 //!
 //! `Finder::find` starts a lookup, and `reply` chooses the records by the kind of name. A lookup
-//! never waits: it notes missing data in `Findings::needs`, and the caller fetches that from the
-//! servers and repeats the lookup.
+//! never waits: it goes on as if missing data were empty, and notes it in `Findings::needs`. The
+//! caller then discards the reply, fetches that data from the servers and repeats the lookup.
 //!
 //! Invariant: a record's name means the same as in a question to this agent. So a name from another
 //! datacenter gets that datacenter's label. Source: recordings dns/basic, dns/service.
@@ -28,7 +28,7 @@ use tribune_state::catalog::{
 };
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::query::{self, TypedQuery};
-use tribune_state::{Index, NodeName, Query, ServiceName};
+use tribune_state::{Body, Index, NodeName, Query, ServiceName};
 
 use self::addresses::{Host, address_data, address_of, has_address};
 pub use self::findings::Findings;
@@ -73,9 +73,22 @@ pub struct Finder<'a> {
     /// index of the result. The cache of DNS replies uses them to detect that the service has
     /// changed. One query is enough, because only replies about a single service are cached.
     service_read: Option<(Query, Index)>,
-    /// For each instance, the position of its record among the answers.
+    /// For each instance, the position of its record among the answers, before those are cut to
+    /// their limit. Instances with the same record share a position.
     record_positions: Vec<usize>,
+    /// What the lookup has learned besides the records. `has_failed` is set when data that the
+    /// reply needs could not be fetched. The failure of an alias is forgiven if another alias is
+    /// tried next, or if the alias is only the target of an SRV record.
     findings: Findings,
+}
+
+/// What a lookup knows about the result of a catalog query.
+enum QueryResult {
+    Known(Body),
+    /// The servers did not provide the result, or this datacenter's data is too old to use.
+    Failed,
+    /// The result must first be fetched from the servers.
+    Missing,
 }
 
 impl Finder<'_> {
@@ -128,8 +141,9 @@ impl Finder<'_> {
     /// True if `reply` contains all instances of a service and nothing else. The cache of replies
     /// requires that, because it watches a single service for changes.
     fn is_cacheable(&self, reply: &Reply) -> bool {
-        // Fewer instance records than answers mean that other records follow. More mean that some
-        // instances were cut from the answers.
+        // The instances' records are numbered from 0 without gaps, so the highest position gives
+        // their count. If the reply has more answers, some are not instances. If it has fewer,
+        // instances were cut off.
         let last_position = self.record_positions.iter().max();
         let instance_records = last_position.map(|last| last + 1);
         let has_followed_alias = self.aliases_left != ALIASES_MAX;
@@ -142,14 +156,14 @@ impl Finder<'_> {
         let ttl_s = self.source.node_ttl_s();
         match lookup {
             Lookup::Service { .. } | Lookup::Prepared(_) | Lookup::Ingress(_) => {
-                let (mut live, ttl_s) = self.instances_of(lookup);
+                let (mut instances, ttl_s) = self.instances_of(lookup);
                 if matches!(lookup, Lookup::Service { .. }) && self.scope == Scope::Home {
-                    if let Err(need) = zones::keep_nearest(&mut live, request, self.source) {
+                    if let Err(need) = zones::keep_nearest(&mut instances, request, self.source) {
                         self.findings.needs.insert(need);
                     }
                     self.is_for_subnet = self.source.config.dns.prefers_zone;
                 }
-                self.instances_reply(request, &live, ttl_s)
+                self.instances_reply(request, &instances, ttl_s)
             }
             Lookup::Node(name) => match self.node(name) {
                 Some(node) => self.node_reply(owner, &node, qtype),
@@ -166,6 +180,7 @@ impl Finder<'_> {
                 if qtype != TYPE_TXT && has_address(qtype, *ip) {
                     Reply::of([record])
                 } else {
+                    // The address is not of the requested type, so it cannot be the answer.
                     Reply {
                         additional: vec![record],
                         ..Reply::empty(Code::NoError)
@@ -218,14 +233,19 @@ impl Finder<'_> {
         self.findings.has_failed |= is_partial && !is_found;
     }
 
-    fn instances_reply(&mut self, request: &Request, live: &[InstanceStatus], ttl_s: u32) -> Reply {
-        if live.is_empty() {
+    fn instances_reply(
+        &mut self,
+        request: &Request,
+        instances: &[InstanceStatus],
+        ttl_s: u32,
+    ) -> Reply {
+        if instances.is_empty() {
             return self.negative_reply(Code::NxDomain);
         }
         let owner = &request.name;
-        let hosts = live.iter().map(Host::of_instance);
+        let hosts = instances.iter().map(Host::of_instance);
         let reply = match request.qtype {
-            TYPE_SRV => self.srv_reply(owner, live, ttl_s),
+            TYPE_SRV => self.srv_reply(owner, instances, ttl_s),
             qtype => Reply::of(self.address_records(owner, hosts, qtype, ttl_s, QUESTION_DEPTH)),
         };
         if reply.answers.is_empty() {
@@ -246,33 +266,38 @@ impl Finder<'_> {
     /// `self.findings` either that the fetch has failed, or that the result must be fetched from
     /// the servers before the lookup is repeated.
     fn ask<T: Clone + Default>(&mut self, typed: TypedQuery<T, Catalog>) -> T {
-        let query = typed.query.into();
-        let source = self.source;
-        let is_home = self.scope == Scope::Home;
-        let body = match source.fetched.rows(&self.scope, &query) {
-            // This query has already been sent to the servers. `body` holds their answer, or is
-            // `None` if the query failed.
-            Some(body) => body.clone(),
-            // This datacenter's data is too old to use, so the query fails.
-            None if is_home && source.outdated.is_some() => None,
-            None => {
-                let from_memory = if is_home {
-                    source.memory.answer(&query)
-                } else {
-                    None
-                };
-                let Some(body) = from_memory else {
-                    self.findings
-                        .needs
-                        .insert(Need::Rows(self.scope.clone(), query.into()));
-                    return T::default();
-                };
-                Some(body)
+        let query: Query = typed.query.into();
+        let body = match self.query_result(&query) {
+            QueryResult::Known(body) => Some(body),
+            QueryResult::Failed => None,
+            QueryResult::Missing => {
+                let need = Need::Rows(self.scope.clone(), query.into());
+                self.findings.needs.insert(need);
+                return T::default();
             }
         };
         let rows = body.as_ref().and_then(typed.rows).cloned();
         self.findings.has_failed |= rows.is_none();
         rows.unwrap_or_default()
+    }
+
+    /// Looks for the result of `query` among those fetched from the servers, and then in memory.
+    fn query_result(&self, query: &Query) -> QueryResult {
+        let source = self.source;
+        if let Some(fetched) = source.fetched.rows(&self.scope, query) {
+            return fetched
+                .clone()
+                .map_or(QueryResult::Failed, QueryResult::Known);
+        }
+        // Only the agent's own datacenter is in memory.
+        if self.scope != Scope::Home {
+            return QueryResult::Missing;
+        }
+        if source.outdated.is_some() {
+            return QueryResult::Failed;
+        }
+        let in_memory = source.memory.answer(query);
+        in_memory.map_or(QueryResult::Missing, QueryResult::Known)
     }
 
     fn node(&mut self, name: &NodeName) -> Option<Arc<NodeRow>> {
@@ -296,10 +321,11 @@ impl Finder<'_> {
         let ttl_s = self.source.node_ttl_s();
         let any_tag = None;
         let connect = false;
-        let live = self.live_instances(&ServiceName::from(SERVER_SERVICE), any_tag, connect);
+        let instances =
+            self.listable_instances(&ServiceName::from(SERVER_SERVICE), any_tag, connect);
         let zone = self.zone();
         let mut records = Vec::new();
-        for server in &live {
+        for server in &instances {
             let Some(name) = self.node_name(&server.node, &zone) else {
                 continue;
             };
@@ -320,13 +346,13 @@ impl Finder<'_> {
 
     /// Returns the instances that a lookup selects, and their TTL in seconds.
     fn instances_of(&mut self, lookup: &Lookup) -> (Vec<InstanceStatus>, u32) {
-        let (live, service) = match lookup {
+        let (instances, service) = match lookup {
             Lookup::Service {
                 service,
                 tag,
                 connect,
             } => (
-                self.live_instances(service, tag.as_deref(), *connect),
+                self.listable_instances(service, tag.as_deref(), *connect),
                 service,
             ),
             Lookup::Ingress(service) => {
@@ -338,23 +364,23 @@ impl Finder<'_> {
                     ..ServiceRead::default()
                 };
                 let gateways = self.ask(query::ingress(read));
-                let live = gateways
+                let instances = gateways
                     .iter()
                     .map(Instance::status)
                     .filter(|gateway| !consumer.excludes(&gateway.status))
                     .collect();
-                (live, service)
+                (instances, service)
             }
-            Lookup::Prepared(name) => return self.prepared_instances(name).unwrap_or_default(),
+            Lookup::Prepared(name) => return self.enter_prepared_query(name).unwrap_or_default(),
             _ => return (Vec::new(), 0),
         };
-        (live, self.source.service_ttl_s(service.as_str()))
+        (instances, self.source.service_ttl_s(service.as_str()))
     }
 
     /// Returns the instances that a prepared query selects, and their TTL. The instances may be in
     /// another datacenter, so this also sets `self.scope` to make further reads use their
     /// datacenter.
-    fn prepared_instances(&mut self, name: &str) -> Option<(Vec<InstanceStatus>, u32)> {
+    fn enter_prepared_query(&mut self, name: &str) -> Option<(Vec<InstanceStatus>, u32)> {
         let key = (self.scope.clone(), name.to_owned());
         let source = self.source;
         let Some(result) = source.fetched.executions.get(&key) else {
@@ -377,13 +403,13 @@ impl Finder<'_> {
             Scope::Remote(found.datacenter.to_lowercase())
         };
         let service_ttl_s = || source.service_ttl_s(&found.service.to_lowercase());
-        let live = found.instances.iter().map(Instance::status).collect();
-        Some((live, found.ttl().map_or_else(service_ttl_s, seconds)))
+        let instances = found.instances.iter().map(Instance::status).collect();
+        Some((instances, found.ttl().map_or_else(service_ttl_s, seconds)))
     }
 
     /// Returns the instances of a service that an answer may list, in random order. `connect`
     /// selects the instances through which the service is reached in the mesh.
-    fn live_instances(
+    fn listable_instances(
         &mut self,
         service: &ServiceName,
         tag: Option<&str>,
@@ -407,16 +433,16 @@ impl Finder<'_> {
         };
         self.service_read = index.map(|index| (query, index));
         let statuses = self.ask(typed);
-        let mut live = self.without_failing(statuses, read);
-        self.shuffler.shuffle(&mut live);
-        live
+        let mut instances = self.without_failing(statuses, read);
+        self.shuffler.shuffle(&mut instances);
+        instances
     }
 
-    /// Removes the failing instances from `live`, the result of `read`. If so many fail that the
+    /// Returns the healthy ones of `instances`, the result of `read`. If so many fail that the
     /// service's panic threshold is reached, returns all instances that are not in maintenance.
     fn without_failing(
         &mut self,
-        mut live: Vec<InstanceStatus>,
+        mut instances: Vec<InstanceStatus>,
         read: ServiceRead,
     ) -> Vec<InstanceStatus> {
         let consumer = Consumer::Dns {
@@ -425,7 +451,8 @@ impl Finder<'_> {
         let is_failing = |instance: &InstanceStatus| consumer.excludes(&instance.status);
         let has_threshold =
             |instance: &InstanceStatus| panic_threshold(&instance.service).is_some();
-        let may_reach_threshold = live.iter().any(is_failing) && live.iter().any(has_threshold);
+        let may_reach_threshold =
+            instances.iter().any(is_failing) && instances.iter().any(has_threshold);
         // If the panic threshold may apply, fetch the instances with their checks, which show
         // whether an instance is in maintenance.
         let full_instances = if may_reach_threshold {
@@ -434,15 +461,14 @@ impl Finder<'_> {
             Vec::new()
         };
         if consumer.mass_failure(full_instances.iter()).is_some() {
-            live = full_instances
+            return full_instances
                 .iter()
                 .filter(|instance| !is_in_maintenance(instance))
                 .map(Instance::status)
                 .collect();
-        } else {
-            live.retain(|instance| !is_failing(instance));
         }
-        live
+        instances.retain(|instance| !is_failing(instance));
+        instances
     }
 
     /// Returns the address records of `hosts`. If none has a suitable IP address, returns the CNAME
@@ -559,10 +585,10 @@ impl Finder<'_> {
         let ttl_s = self.source.node_ttl_s();
         let ip = match lookup {
             Lookup::Service { .. } | Lookup::Prepared(_) | Lookup::Ingress(_) => {
-                let (live, ttl_s) = self.instances_of(lookup);
+                let (instances, ttl_s) = self.instances_of(lookup);
                 return self.address_records(
                     name,
-                    live.iter().map(Host::of_instance),
+                    instances.iter().map(Host::of_instance),
                     qtype,
                     ttl_s,
                     depth,
@@ -601,10 +627,10 @@ impl Finder<'_> {
         in_datacenter(name, datacenter, &self.source.config)
     }
 
-    fn srv_reply(&mut self, owner: &Name, live: &[InstanceStatus], ttl_s: u32) -> Reply {
+    fn srv_reply(&mut self, owner: &Name, instances: &[InstanceStatus], ttl_s: u32) -> Reply {
         let mut position_by_record = BTreeMap::new();
         let mut answers = Vec::new();
-        for instance in live {
+        for instance in instances {
             let Some((target, additional)) = self.srv_target(instance, ttl_s) else {
                 continue;
             };

@@ -53,43 +53,22 @@ pub(super) struct Moves<'a> {
 impl<'a> Moves<'a> {
     /// Works out the renames that carry out `changes`. Nothing is written yet.
     pub fn plan(folder: &'a Folder, changes: &Changes) -> Result<Moves<'a>, FolderError> {
-        let type_of = |name: &str| {
-            folder
-                .tree
-                .type_of(name)
-                .map_err(|error| folder.tree.failure(name, &error))
-        };
         // Existing paths that must make way for a new path, because the file system cannot tell the
         // two apart. An example is `DB` when `db` is added.
         let old_spellings: SortedSet<&str> =
             changes.respelled.values().map(String::as_str).collect();
         let mut moves = SortedSet::new();
-        for name in &changes.deleted {
-            let goes_with_old_spelling = paths(name).any(|path| old_spellings.contains(path));
-            if goes_with_old_spelling {
-                continue;
-            }
-            let goes_with_parent = parents(name).any(|parent| changes.written.contains_key(parent));
-            if !goes_with_parent && type_of(name)?.is_some_and(|kind| kind != FileType::Directory) {
-                moves.insert((name.clone(), Action::Delete));
+        for path in &changes.deleted {
+            // A path needs no move of its own if it is, or lies below, an old spelling. Nor if a
+            // new file takes the place of a directory above it. Those are moved away as a whole.
+            let is_moved_anyway = paths(path).any(|path| old_spellings.contains(path))
+                || parents(path).any(|parent| changes.written.contains_key(parent));
+            if !is_moved_anyway && is_non_directory(folder, path)? {
+                moves.insert((path.clone(), Action::Delete));
             }
         }
-
-        for name in changes.written.keys() {
-            if let Some(path) = changes.respelled_path(name) {
-                moves.insert((path.to_owned(), Action::Add));
-                continue;
-            }
-            // If a parent directory does not exist yet, a single rename adds it with all its files.
-            let is_new = |parent: &&str| !matches!(type_of(parent), Ok(Some(FileType::Directory)));
-            let new_parent = parents(name).find(is_new);
-            let existing_type = type_of(name)?;
-            let (path, actions): (_, &[_]) = match (new_parent, existing_type) {
-                (Some(parent), _) => (parent, &[Action::Add]),
-                (None, None) => (name, &[Action::Add]),
-                (None, Some(FileType::Directory)) => (name, &[Action::Delete, Action::Add]),
-                (None, Some(_)) => (name, &[Action::Replace]),
-            };
+        for file in changes.written.keys() {
+            let (path, actions) = actions_to_write(folder, changes, file)?;
             moves.extend(actions.iter().map(|action| (path.to_owned(), *action)));
         }
 
@@ -149,9 +128,9 @@ impl<'a> Moves<'a> {
         folder.drop_copy();
         // Go in reverse order, so that the hidden directory of the root is removed last. It holds
         // the list of moves, which the next process needs if this cleanup is interrupted.
-        for (name, hidden) in moves.directories().iter().rev() {
+        for (affected, hidden) in moves.directories().iter().rev() {
             tree.remove_all(hidden)
-                .map_err(|error| tree.failure(name, &error))?;
+                .map_err(|error| tree.failure(affected, &error))?;
         }
         let was_rolled_back = intent.is_some();
         Ok(was_rolled_back)
@@ -174,9 +153,9 @@ impl<'a> Moves<'a> {
     /// and backs up the files that they will replace.
     pub fn prepare(&self, changes: &Changes) -> Result<(), FolderError> {
         let tree = &self.folder.tree;
-        for (name, hidden) in self.directories() {
-            self.create_hidden_directory(name, &hidden)
-                .map_err(|error| tree.failure(name, &error))?;
+        for (affected, hidden) in self.directories() {
+            self.create_hidden_directory(affected, &hidden)
+                .map_err(|error| tree.failure(affected, &error))?;
         }
 
         let syncs_each = changes.written.len() <= SINGLE_SYNCS_MAX;
@@ -220,29 +199,29 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Writes the new content of the file `name` to the temporary path `staged`. `move_source` is
-    /// the temporary path that will later be renamed into place. That is `staged` itself, or one of
-    /// its parents if a whole new directory is being added.
+    /// Writes the new content of the file `name` to the temporary path `staged`. `new` is the path
+    /// `N.new` that the move renames into place. That is `staged` itself, or a directory above it
+    /// if a whole new directory is being added.
     fn stage_file(
         &self,
         staged: &str,
         name: &str,
         content: &[u8],
-        move_source: &str,
+        new: &str,
         syncs_each: bool,
     ) -> io::Result<()> {
         let written = self.folder.write_new(staged, name, content)?;
-        if !syncs_each && !NEEDS_WRITE_OUT {
-            // The whole file system is synced later, which makes this file durable too.
+        // Unless each file is synced, the whole file system is synced later. On some operating
+        // systems (`NEEDS_WRITE_OUT`), that covers only files that were flushed with `write_out`.
+        let is_left_to_later_sync = !syncs_each && !NEEDS_WRITE_OUT;
+        if is_left_to_later_sync {
             return Ok(());
         }
-        // On some operating systems (`NEEDS_WRITE_OUT`), syncing the whole file system is enough
-        // only if each file has first been flushed to the drive with `write_out`.
         let sync = if syncs_each { sync_all } else { write_out };
         sync(&written)?;
-        // If a whole new directory is added, also sync the directories from `move_source` down to
+        // If a whole new directory is added, also sync the directories from `new` down to
         // the file. Every `parent` is a prefix of `staged`, so its length is enough to select them.
-        for parent in parents(staged).filter(|parent| parent.len() >= move_source.len()) {
+        for parent in parents(staged).filter(|parent| parent.len() >= new.len()) {
             sync(&self.folder.tree.directory(parent)?)?;
         }
         Ok(())
@@ -286,10 +265,14 @@ impl<'a> Moves<'a> {
         renamed.map_err(|error| tree.failure(name, &error))
     }
 
-    /// Undoes the rename that changed the path `name`, if that rename took place.
+    /// Undoes the move of the path `name`, unless it was never made or is already undone. The
+    /// temporary paths `new` and `old` show which is the case:
     ///
-    /// `new` is the temporary path at which the new content waits, and `old` is where the old
-    /// content is backed up. Which of them exist shows whether the rename took place.
+    /// - `Add`: while the move is in effect, `new` is missing. There is no `old`.
+    /// - `Replace`: while the move is in effect, `new` is missing and `old` exists.
+    /// - `Delete`: while the move is in effect, `old` exists. There is no `new`.
+    ///
+    /// A `Delete` and an `Add` of the same path are two moves, each with its own temporary paths.
     fn undo_move(&self, action: Action, name: &str, new: &str, old: &str) -> io::Result<()> {
         let tree = &self.folder.tree;
         let exists = |path: &str| tree.type_of(path).map(|found| found.is_some());
@@ -345,13 +328,13 @@ impl<'a> Moves<'a> {
         visit: &mut dyn FnMut(&File) -> io::Result<()>,
     ) -> Result<(), FolderError> {
         let tree = &self.folder.tree;
-        for (name, hidden) in self.directories() {
-            for path in [name, &hidden] {
+        for (affected, hidden) in self.directories() {
+            for path in [affected, &hidden] {
                 // A directory may be missing: a tmpfs loses its directories in a power cut.
                 let Ok(directory) = tree.directory(path) else {
                     continue;
                 };
-                visit(&directory).map_err(|error| tree.failure(name, &error))?;
+                visit(&directory).map_err(|error| tree.failure(affected, &error))?;
             }
         }
         Ok(())
@@ -390,10 +373,45 @@ impl<'a> Moves<'a> {
         ["new", "old"].map(|which| format!("{}/{number}.{which}", self.hidden_path(split(name).0)))
     }
 
-    /// Returns the path of the file that lists the moves. `name` is either `PLAN` or `INTENT`.
-    fn list_path(&self, name: &str) -> String {
-        format!("{}/{name}", self.hidden_path(ROOT))
+    /// Returns the path of the file that lists the moves. `file_name` is `PLAN` or `INTENT`.
+    fn list_path(&self, file_name: &str) -> String {
+        format!("{}/{file_name}", self.hidden_path(ROOT))
     }
+}
+
+/// Returns the actions that put the new `file` in place, and the path to which they apply. That is
+/// `file` itself, or a directory above it that is added with all its files by a single rename.
+fn actions_to_write<'a>(
+    folder: &Folder,
+    changes: &Changes,
+    file: &'a str,
+) -> Result<(&'a str, &'static [Action]), FolderError> {
+    // This path replaces an old spelling of itself, which is deleted separately.
+    if let Some(path) = changes.respelled_path(file) {
+        return Ok((path, [Action::Add].as_slice()));
+    }
+    let is_new = |parent: &&str| !matches!(type_of(folder, parent), Ok(Some(FileType::Directory)));
+    let new_parent = parents(file).find(is_new);
+    let existing_type = type_of(folder, file)?;
+    let (path, actions): (_, &[_]) = match (new_parent, existing_type) {
+        (Some(parent), _) => (parent, &[Action::Add]),
+        (None, None) => (file, &[Action::Add]),
+        (None, Some(FileType::Directory)) => (file, &[Action::Delete, Action::Add]),
+        (None, Some(_)) => (file, &[Action::Replace]),
+    };
+    Ok((path, actions))
+}
+
+/// True if `path` exists, and is not a directory.
+fn is_non_directory(folder: &Folder, path: &str) -> Result<bool, FolderError> {
+    Ok(type_of(folder, path)?.is_some_and(|kind| kind != FileType::Directory))
+}
+
+/// Returns the type of the file at `path`, or `None` if there is none.
+fn type_of(folder: &Folder, path: &str) -> Result<Option<FileType>, FolderError> {
+    let tree = &folder.tree;
+    tree.type_of(path)
+        .map_err(|error| tree.failure(path, &error))
 }
 
 /// Parses the JSON list of an update's renames. Returns `None` if the list is damaged, or if a path

@@ -2,7 +2,7 @@
 //! use. A handler starts a `Read` from the request's parameters, and ends it with `list` or `one`.
 //!
 //! Identical queries share one result, which caches its JSON. Endpoints encode the same result in
-//! different ways, so each passes a *view*: the number of the cache slot for its encoding.
+//! different ways, so each passes the number of the cache *slot* for its encoding.
 //!
 //! Invariant: every response carries the headers that describe its consistency and caching.
 
@@ -41,15 +41,15 @@ use tribune_state::{Body, NodeName, Query, ServiceName};
 pub use self::register::{deregister, register};
 
 /// The cache slot in which a query result keeps the JSON of most catalog endpoints.
-const CATALOG_VIEW: usize = 0;
+const CATALOG_SLOT: usize = 0;
 /// The cache slot for the JSON of the health endpoints, which encode the same query result
 /// differently from the catalog endpoints.
 pub const HEALTH_VIEW: usize = 1;
 /// The cache slot for a node's services as a JSON list instead of a map. It can equal
 /// `HEALTH_VIEW`, because the health endpoints never run the query for a node's services.
-const LIST_VIEW: usize = 1;
+const LIST_SLOT: usize = 1;
 /// A number past the last of a query result's cache slots, which turns the caching of its JSON off.
-const UNSHARED_VIEW: usize = FORMS;
+const NO_SLOT: usize = FORMS;
 
 /// The smallest step in which memory is reserved for a growing list.
 const RESERVED_BYTES_MIN: usize = 1 << 20;
@@ -91,19 +91,19 @@ const OF_NODE: ReadSpec = ReadSpec {
 /// Lists the known datacenters: this one first, and then the others by distance.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let revalidates = options::cached_age_max(&call.headers)?.is_some_and(|max| max.is_zero());
-    let cached = if api.config.http.use_cache && call.params.has("cached") {
+    let cache_header = if api.config.http.use_cache && call.params.has("cached") {
         api.caches.reads.note(&"datacenters", revalidates)
     } else {
         Cached::No
     };
     let names = api.datacenter_names().await;
     let age_s = 0;
-    Ok(cached.put(Reply::json(&names, api.layout(&call.params)), age_s))
+    Ok(cache_header.put(Reply::json(&names, api.layout(&call.params)), age_s))
 }
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Read::begin(&api, &call, query::nodes(), NODES)?;
-    read.list(CATALOG_VIEW, Piece::Node).await
+    read.list(CATALOG_SLOT, Piece::Node).await
 }
 
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -114,7 +114,7 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .map(|(name, tags)| (name.to_string(), tags.clone()))
             .collect_map()
     };
-    read.one(CATALOG_VIEW, render).await
+    read.one(CATALOG_SLOT, render).await
 }
 
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -147,7 +147,7 @@ pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, HttpError> {
     let what = query::instances(service_read(call, connect)?);
     let read = Read::begin(api, call, what, INSTANCES)?.from_agent_view();
-    read.list(CATALOG_VIEW, Piece::Service).await
+    read.list(CATALOG_SLOT, Piece::Service).await
 }
 
 /// The tags that the request requires.
@@ -182,7 +182,7 @@ pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             services: Some(services.iter().map(by_id).collect_map()),
         })
     };
-    read.one(CATALOG_VIEW, render).await
+    read.one(CATALOG_SLOT, render).await
 }
 
 pub async fn node_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -201,7 +201,7 @@ pub async fn node_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
             services,
         }
     };
-    read.one(LIST_VIEW, render).await
+    read.one(LIST_SLOT, render).await
 }
 
 fn node_name(call: &Call) -> Result<NodeName, HttpError> {
@@ -274,7 +274,7 @@ pub struct Read<'a, T> {
     /// The value of the response header `X-Cache`, if any. It imitates Consul: a `?cached` request
     /// is normally reported as a hit if the agent has seen the same request before. It does not
     /// affect where the data comes from.
-    cached: Cached,
+    cache_header: Cached,
     /// True if the response carries the header that reports the effective consistency mode.
     has_mode: bool,
     spec: ReadSpec,
@@ -301,27 +301,28 @@ impl<'a, T: Default> Read<'a, T> {
             query,
             rows,
             is_streamed: false,
-            cached: Cached::No,
+            cache_header: Cached::No,
             has_mode: true,
             spec,
         })
     }
 
     /// Makes the response to a `?cached` request include the `X-Cache` and `Age` headers. Call this
-    /// for the endpoints that a Consul agent can answer from its local cache, which is what "agent
-    /// view" means here.
+    /// for the endpoints that a Consul agent can answer from its local cache. Tribune only imitates
+    /// the headers: the data is read as for any other request.
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {
-            // For `/v1/health/service/`, Consul reports a cache hit even if the client's
-            // `Cache-Control` asks for revalidation. Tribune does so for all of these endpoints.
+            // The name of the filter model tells apart endpoints that run the same query.
             let cache_key = (
                 self.spec.filter.map(|model| model.name),
                 &self.query,
                 &self.call.caller,
             );
+            // For `/v1/health/service/`, Consul reports a cache hit even if the client's
+            // `Cache-Control` asks for revalidation. Tribune does so for all of these endpoints.
             let revalidates = false;
-            self.cached = self.api.caches.reads.note(&cache_key, revalidates);
+            self.cache_header = self.api.caches.reads.note(&cache_key, revalidates);
         }
         self
     }
@@ -339,16 +340,17 @@ impl<'a, T: Default> Read<'a, T> {
     /// encoded the list, that JSON is reused.
     pub async fn list<R: Clone>(
         self,
-        view: usize,
+        slot: usize,
         to_piece: fn(R) -> Piece,
     ) -> Result<Reply, HttpError>
     where
         T: AsRef<[R]>,
     {
         let shared = ask(self.api, &self.query, &self.options).await?;
-        let view = self.cache_slot(view);
+        let slot = self.cache_slot(slot);
         let layout = self.api.layout(&self.call.params);
-        let has_cached_json = shared.is_encoded(plain_form(view, layout));
+        // A query result never drops JSON that it has cached, so the rows are not needed then.
+        let has_cached_json = shared.is_encoded(plain_form(slot, layout));
         let pieces = if has_cached_json {
             Vec::new()
         } else {
@@ -358,7 +360,7 @@ impl<'a, T: Default> Read<'a, T> {
         };
         let list = List {
             shared: shared.clone(),
-            view,
+            slot,
             layout,
             pieces,
         };
@@ -369,13 +371,13 @@ impl<'a, T: Default> Read<'a, T> {
     /// Runs the query, and responds with the JSON of the value that `render` builds from its rows.
     pub async fn one<J: serde::Serialize>(
         self,
-        view: usize,
+        slot: usize,
         render: impl FnOnce(&T) -> J,
     ) -> Result<Reply, HttpError> {
         let shared = ask(self.api, &self.query, &self.options).await?;
-        let view = self.cache_slot(view);
+        let slot = self.cache_slot(slot);
         let layout = self.api.layout(&self.call.params);
-        let reply = encode(&shared, view, layout, || self.with_rows(&shared, render));
+        let reply = encode(&shared, slot, layout, || self.with_rows(&shared, render));
         Ok(self.finish(&shared, reply))
     }
 
@@ -388,14 +390,14 @@ impl<'a, T: Default> Read<'a, T> {
         }
     }
 
-    /// Returns the cache slot for this request's JSON, which is normally the endpoint's `view`.
+    /// Returns the cache slot for this request's JSON, which is normally the endpoint's `slot`.
     /// With `?peer`, every endpoint runs the same empty query, so caching is turned off to keep
     /// them from getting each other's JSON.
-    fn cache_slot(&self, view: usize) -> usize {
+    fn cache_slot(&self, slot: usize) -> usize {
         if self.query.what == Catalog::Nothing {
-            UNSHARED_VIEW
+            NO_SLOT
         } else {
-            view
+            slot
         }
     }
 
@@ -408,12 +410,13 @@ impl<'a, T: Default> Read<'a, T> {
             is_streamed: self.is_streamed,
             ..meta
         };
+        // With a leader, the data counts as current. Without one, it is as old as the last contact.
         let age_s = if meta.known_leader {
             0
         } else {
             meta.last_contact_ms / 1000
         };
-        self.cached.put(meta.put(reply), age_s)
+        self.cache_header.put(meta.put(reply), age_s)
     }
 }
 
@@ -431,10 +434,12 @@ async fn ask(
         Ok(answer) => return Ok(answer),
         Err(error) => error.with_meta(),
     };
+    // `is_cached` is true for `?cached`, unless the client's `Cache-Control` forbids cached data.
     let accepts_copy = options.read.is_cached || options.read.consistency == Consistency::Stale;
     let topic = FeedTopic::of(&Query::Catalog(query.clone()));
     let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
-    let can_store_copies = !api.config.role.server && !api.membership.is_remote;
+    let is_for_other_datacenter = api.membership.is_remote;
+    let can_store_copies = !api.config.role.server && !is_for_other_datacenter;
     if error.lacks_leader && accepts_copy && is_of_service && can_store_copies {
         // Clear `lacks_leader`, or the HTTP dispatcher would replace the fuller message below with
         // its own explanation.
@@ -451,7 +456,7 @@ async fn ask(
 /// The result of a catalog query, ready to be encoded as a JSON list for the HTTP response.
 struct List {
     shared: Arc<SharedAnswer>,
-    view: usize,
+    slot: usize,
     layout: Layout,
     /// The items to encode. Empty if `shared` has already cached their JSON in this format.
     pieces: Vec<Piece>,
@@ -483,11 +488,11 @@ impl List {
     fn encode(self, api: &Api, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {
         let List {
             shared,
-            view,
+            slot,
             layout,
             pieces,
         } = self;
-        encode_with(&shared, view, layout, || {
+        encode_with(&shared, slot, layout, || {
             // The size of the JSON is not known in advance, so memory is reserved as it grows.
             let mut reservation = None;
             let mut reserved_bytes = ANSWER_BYTES_FREE;

@@ -2,7 +2,8 @@
 //! `tribune sync`. They fetch the keys that the node should use, and report what they have applied.
 //!
 //! A *staged rollout* is a KV write that reaches the nodes in steps. So a node's keys are the
-//! stored keys, plus the edits of the rollouts that have reached this node (its `NodeSteps`).
+//! stored keys, plus the edits of the rollouts that have reached this node. The type `NodeSteps`
+//! holds those rollouts, and the API calls them `steps`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::StatusCode;
 use tokio::time::sleep;
-use tribune_api::push::{NodeKeys, NodeKeysWithOrigin, SyncStatus};
+use tribune_api::push::{KeysOrigin, NodeKeys, NodeKeysWithOrigin, SyncStatus};
 use tribune_cluster::{ClusterError, Consistency, REPORT_INTERVAL, Read, Wait};
 use tribune_gossip::Members;
 use tribune_http_api::api::reports::PROGRAMS_MAX;
@@ -28,7 +29,9 @@ use super::common::{answer, duration, number};
 
 /// How long a blocking query pauses if reading the staged rollouts fails. Otherwise it would return
 /// at once, and the client would retry in a busy loop.
-const STEPS_ERROR_PAUSE: Duration = Duration::from_secs(2);
+const ROLLOUTS_ERROR_PAUSE: Duration = Duration::from_secs(2);
+/// The index that a response gives for the staged rollouts if they could not be read.
+const UNKNOWN_ROLLOUTS_INDEX: Index = Index(0);
 /// How long a read waits for this agent's copy of the KV store to get the values of a finished
 /// rollout. Without them, the response would take the node back to the old values.
 const WRITTEN_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -42,7 +45,8 @@ const STATUS_JSON_BYTES_MAX: usize = 4 * STATUS_BYTES_MAX;
 /// Returns the values that this node should use for the KV keys under a prefix. They can differ
 /// from the KV store during a staged rollout, which gives new values to some nodes before others.
 ///
-/// A blocking query takes two indexes: `index` waits for a change to the keys, and `steps` for a
+/// For a blocking query, the client sends back two indexes from its last response: `version.index`
+/// as `index`, to wait for a change to the stored keys, and `steps_index` as `steps`, to wait for a
 /// change to the rollouts. The agent answers from its cache, so this works without a server.
 pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
@@ -50,7 +54,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     common::refuse_blocked(&api, &prefix.to_string())?;
     // `steps` is the index of the last change to the rollouts that the client has seen. A blocking
     // query with index 0 would return at once, so use at least 1.
-    let seen_steps_index = Index(number(&call, "steps")?.unwrap_or_default().max(1));
+    let seen_rollouts_index = Index(number(&call, "steps")?.unwrap_or_default().max(1));
 
     // With a `Wait`, each of these reads is a blocking query. With `None`, it answers at once.
     let stale_read = |wait| Read {
@@ -63,7 +67,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .read(query::kv_list(prefix.clone()), stale_read(wait))
     };
     let node = api.config.node.name.as_str();
-    let read_steps = |wait| {
+    let read_rollouts = |wait| {
         api.cluster.read(
             query::node_steps(prefix.clone(), node.into()),
             stale_read(wait),
@@ -73,20 +77,20 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // A blocking query first waits until its response may have changed. These reads only end the
     // wait, and the data for the response is read afresh below.
     if let Some(wait) = requested.wait {
-        let steps_changed = async {
-            let result = read_steps(Some(Wait {
-                index: seen_steps_index,
+        let rollouts_changed = async {
+            let result = read_rollouts(Some(Wait {
+                index: seen_rollouts_index,
                 ..wait
             }))
             .await;
             if result.is_err() {
-                sleep(STEPS_ERROR_PAUSE.min(wait.max)).await;
+                sleep(ROLLOUTS_ERROR_PAUSE.min(wait.max)).await;
             }
         };
         tokio::select! {
             _ = read_keys(Some(wait)) => {}
-            () = steps_changed => {}
-            () = cluster_replaced(&api, call.params.get("cluster"), stale_read(None)) => {}
+            () = rollouts_changed => {}
+            () = cluster_may_be_replaced(&api, call.params.get("cluster"), stale_read(None)) => {}
         }
     }
 
@@ -95,47 +99,38 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // and remove their files.
     require_read(&api, &call, &prefix).await?;
 
-    let (steps_result, origin_proof) = tokio::join!(
-        read_steps(None),
+    let (rollouts_result, origin_proof) = tokio::join!(
+        read_rollouts(None),
         api.cluster
             .read(query::keys_origin(prefix.clone()), stale_read(None))
     );
-    let (steps_index, steps) = match steps_result {
+    let (rollouts_index, rollouts) = match rollouts_result {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
         // The rollouts are unknown, so respond with only the stored keys. Those are safe for any
         // node, because a rollout stores its values only once all nodes may use them.
         Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => {
-            (Index(0), NodeSteps::default())
+            (UNKNOWN_ROLLOUTS_INDEX, NodeSteps::default())
         }
         Err(error) => return Err(error.into()),
     };
 
-    // This node may already use the values of a rollout that was stored at `keys_index_min`, and a
-    // stale read must not take it back. A `Wait` blocks until its index is exceeded, so subtract 1.
-    let last_outdated_index = Index(steps.keys_index_min.0.saturating_sub(1));
-    let stored_rows = read_keys(Some(Wait {
-        index: last_outdated_index,
-        max: WRITTEN_KEYS_WAIT_MAX,
-    }))
-    .await?;
+    let stored_rows = read_keys(Some(wait_for_finished(&rollouts))).await?;
     let stored = stored_rows.shared().answer();
-    // The id of the cluster that the keys come from lets the client notice a rebuilt cluster.
+    // The origin identifies the cluster that the keys come from. When a key disappears, the client
+    // compares it with the previous origin, to tell a deletion from a rebuilt or restored cluster.
     let origin = match origin_proof {
-        // Older servers cannot supply the id of the cluster.
+        // An older server does not report an origin at all.
         Err(ClusterError::UnknownRequest) => None,
-        // The cluster could have been rebuilt between the queries for its id and for the keys, so
-        // `proof.of` checks that both saw the same first key. If not, or if the query has failed,
-        // the id is empty.
-        proof => Some(
-            proof
-                .map(|proof| proof.of(&stored_rows))
-                .unwrap_or_default(),
-        ),
+        // The default origin, with an empty cluster id, means "unknown for this read".
+        Err(_) => Some(KeysOrigin::default()),
+        // The cluster could have been rebuilt between the two queries. As a spot check, `of`
+        // returns the unknown origin unless both saw the same first key.
+        Ok(proof) => Some(proof.of(&stored_rows)),
     };
     // This agent's copy of the keys is too old if no Raft log entry has been applied to it, or if
-    // it lacks the values of a finished rollout, in which case `steps.apply` returns `None`.
+    // it lacks the values of a finished rollout, in which case `rollouts.apply` returns `None`.
     let has_applied_entries = stored.at.0 > 0;
-    let with_rollouts = steps.apply(stored.index, &stored_rows);
+    let with_rollouts = rollouts.apply(stored.index, &stored_rows);
     let Some((version, rows)) = with_rollouts.filter(|_| has_applied_entries) else {
         return Err(HttpError::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -146,7 +141,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let keys = rows.iter().map(|row| pair(row)).collect();
     let node_keys = NodeKeys {
         version,
-        steps_index: steps_index.0,
+        steps_index: rollouts_index.0,
         keys,
     };
     answer(
@@ -161,12 +156,23 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     .await
 }
 
+/// Makes a read of the stored keys wait until they include the values of the finished rollouts. The
+/// node may already use those values, and a stale read must not take it back to the old ones.
+fn wait_for_finished(rollouts: &NodeSteps) -> Wait {
+    // A `Wait` blocks until its index is exceeded, so subtract 1.
+    let last_outdated_index = Index(rollouts.keys_index_min.0.saturating_sub(1));
+    Wait {
+        index: last_outdated_index,
+        max: WRITTEN_KEYS_WAIT_MAX,
+    }
+}
+
 /// Completes when the agent may be using a cluster other than the one with the id `expected_id`.
 /// This ends a blocking query, because indexes from one cluster are meaningless in another. It
 /// never completes if `expected_id` is empty.
-async fn cluster_replaced(api: &Api, expected_id: &str, read: Read) {
-    // This agent's gossip tags identify its cluster. If they change, the agent may have joined a
-    // different cluster.
+async fn cluster_may_be_replaced(api: &Api, expected_id: &str, read: Read) {
+    // This agent's gossip tags identify its cluster. Any change to them ends the wait, without a
+    // new check of the id: ending a blocking query early is harmless.
     let own_tags = |members: &Members| {
         members
             .get(api.config.node.name.as_str())
