@@ -115,7 +115,10 @@ impl Agent {
     /// Reserves memory for a request. Returns `None` if that would exceed this agent's memory
     /// limit, or the limit for all agents together.
     fn reserve(&self, work: &AgentWork, bytes: usize) -> Option<RequestMemory> {
-        let is_blocking = matches!(work, AgentWork::Read(read) | AgentWork::OwnRead(read) if read.after != NO_WAIT);
+        let is_blocking = match work {
+            AgentWork::Read(read) | AgentWork::OwnRead(read) => read.after != NO_WAIT,
+            _ => false,
+        };
         let fixed = if is_blocking {
             WAIT_FIXED_BYTES
         } else {
