@@ -80,7 +80,7 @@ pub fn main() -> ExitCode {
 /// Returns the first argument that must be rejected because it is not valid UTF-8.
 ///
 /// Most commands reject every such argument. A few `kv` commands accept arbitrary bytes, and reject
-/// only an argument that is ambiguous.
+/// an argument only if its lossy conversion to UTF-8 equals that of a different argument.
 pub fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
     let takes_bytes = match arguments {
         [parent, name, ..] if parent == "kv" => ["delete", "get", "import", "put"]

@@ -191,8 +191,9 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
 /// is reachable, and whether it may be sent to a second server.
 fn request_kind(call: &ServerCall) -> RequestKind {
     match call {
-        // These calls report something, and fail at once during an outage. `Mode(None)` only asks
-        // for the mode, and `ExecuteForProxy` runs its query as a stale read.
+        // These calls only fetch a status or accept stale data, so they fail at once if no server
+        // is reachable, instead of waiting for one. `Mode(None)` only asks for the cluster's mode,
+        // and `ExecuteForProxy` runs its query as a stale read.
         ServerCall::Datacenters
         | ServerCall::NameConflicts
         | ServerCall::Diagnose(_)

@@ -65,9 +65,9 @@ impl Reader {
 
     /// Runs a query, and sends the ACL token of `sent_caller` with it if it goes to a server.
     ///
-    /// `sent_caller` is `read.caller`, or anonymous if the server is too old to know ACL tokens. It
-    /// is part of `key`, under which last answers are stored and denied. Views and the agent's own
-    /// permission checks use `read.caller`.
+    /// `sent_caller` is `read.caller`, or anonymous if the server is too old to know ACL tokens.
+    /// The server's answer is cached under a key that includes `sent_caller`. The agent's own
+    /// permission checks use `read.caller`, and so do reads from its local copies of the data.
     async fn read_as(&self, query: &Query, read: &Read, sent_caller: Caller) -> ReadResult {
         let key = &encode_query(query, &sent_caller);
         self.link.admit(Priority::of_read(query, read), key.len())?;
@@ -288,7 +288,8 @@ impl Reading<'_> {
                 ReadStep::FromKeeper(list, permissions, age) => {
                     match list.answer(query, &permissions) {
                         Some(answer) => return Ok(stale_answer(answer, age)),
-                        // A list that cannot answer the query counts as no list.
+                        // This kind of query cannot be answered from the service instances that
+                        // another agent has sent. Go on as if no agent had sent any.
                         None => ReadInput::KeeperList(None),
                     }
                 }
@@ -346,8 +347,9 @@ impl Reading<'_> {
     async fn remember(&self, rows: RowsResult) -> ReadResult {
         let Reader { link, store, .. } = self.reader;
         let rows = rows?;
-        // A client is about to see this answer, so later reads must not take older cached data for
-        // current.
+        // A client is about to see this answer. Record the servers' log position, so that later
+        // reads do not treat cached data from an earlier position as current. The client could
+        // otherwise see time go backwards.
         link.note_shown();
         let answer = rows.decode().await?;
         // Do not cache the answer to a `Query::Feed`. It only lists the changes since one

@@ -37,8 +37,9 @@ const PREFILL_BYTES: usize = 4 << 10;
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
 /// Files up to this length are too small to need syncs while they are prefilled.
 const PREFILL_UNSYNCED_BYTES_MAX: u64 = 4 * PREFILL_SYNC_BYTES;
-/// The minimum length of a file that somebody else has truncated. No file reaches it, so the file
-/// stays reported even if it is restored from a copy, which would lack the last writes.
+/// Once somebody else has truncated a file, this becomes the length that the file is expected to
+/// have at least. No file is this long, so later checks keep reporting the file as damaged. That is
+/// intended even if the file is restored from a backup, which would lack the last writes.
 const LEN_MIN_AFTER_TRUNCATION: u64 = u64::MAX;
 /// The multiplier of the 128-bit PCG generators, which gives the longest period.
 const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;

@@ -176,8 +176,9 @@ impl Authority {
         // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
         // with a stand-in issuer, and `sign_as_issuer` then puts in the real issuer and signature.
         let mut stand_in = CertificateParams::default();
-        // rcgen copies the stand-in issuer's key id into the draft, so use that of the real CA. If
-        // the CA has none, the extension is left out, and the empty default is not used.
+        // rcgen copies the key id of `stand_in` into the certificate's Authority Key Identifier
+        // extension, so give `stand_in` the real CA's key id. If the CA has none, that extension
+        // was switched off above, and rcgen ignores the empty id.
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
         let signed = self.sign_as_issuer(draft.der())?;

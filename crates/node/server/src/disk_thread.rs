@@ -81,11 +81,12 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         }
     }
 
-    /// Waits up to `wait` for the next job that needs the disk, and runs the replica's turns
-    /// meanwhile.
+    /// Waits up to `wait` for the next job that needs the disk. Meanwhile, handles each
+    /// `DiskJob::Turn` by running Raft and the state machine on this thread, which is cheaper than
+    /// waking another one.
     ///
-    /// Turns do not restart the timeout. Otherwise a stream of them could postpone what the log
-    /// writer does on a timeout, such as retrying a failed append.
+    /// Those jobs do not restart the timeout. Otherwise a stream of them could postpone what the
+    /// log writer does on a timeout, such as retrying a failed append.
     fn next_job(&self, wait: Duration) -> Result<DiskJob, RecvTimeoutError> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
@@ -104,8 +105,10 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         prefill_thread: &mut Option<JoinHandle<()>>,
     ) -> Result<(), AppendError> {
         loop {
-            // Publish whether this thread is busy with the disk. If it has been for too long, the
-            // code that queues a client's write wakes the Raft thread instead of this one.
+            // Publish whether this thread is busy with the disk. Between disk jobs, this thread
+            // also passes clients' writes to Raft, so a stalled disk would delay sending them to
+            // the followers. If this thread has been busy for too long, the code that queues a
+            // write therefore wakes the Raft thread too.
             self.replica.turns.set_disk_busy(false);
             let wait = self.writer.wait_max().unwrap_or(IDLE_INTERVAL);
             let job = self.next_job(wait);

@@ -229,9 +229,12 @@ impl Server {
         let mut step = reading.request.begin(shared);
         loop {
             step = match step {
-                // Check a blocking query only at `Wait`, when it is registered for wake-ups. With
-                // an earlier check, it could miss the wake-up sent when Consul's servers take
-                // charge.
+                // During a migration, Consul's servers may take over from this cluster and accept
+                // writes that it never sees. Reads that need current data must then fail.
+                //
+                // The takeover wakes the blocking queries, so test for it at `Wait`, when the query
+                // is already registered for wake-ups. A takeover between an earlier test and the
+                // registration would go unnoticed.
                 ReadStep::Done(Ok(_)) | ReadStep::Wait(_)
                     if needs_current_data && self.is_superseded() =>
                 {
@@ -515,15 +518,16 @@ impl ClusterStatus for Server {
             if cause.is_some() || !self.is_superseded() {
                 return cause;
             }
-            // Test whether the leader really is unreachable. Use `Query::System`, which is answered
-            // even while Consul's servers may have newer data.
+            // A migration is under way, and this cluster refuses most reads with "no leader"
+            // because Consul's servers may have newer data. To find out whether the leader is also
+            // really unreachable, send a `Query::System`, which is exempt from that refusal.
             let probe = Box::pin(self.ask_here(Query::System, Read::of(&Caller::Server)));
             let cause = match tokio::time::timeout(LEADER_PROBE_MAX, probe).await {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
                     LEADER_SILENT
                 }
-                // The test read has not failed for lack of a leader, so the client's read was
-                // refused because of the migration.
+                // `probe` has not failed for lack of a leader. So the client got "no leader" only
+                // because Consul's servers may have newer data during a migration.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

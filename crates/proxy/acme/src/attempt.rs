@@ -77,8 +77,9 @@ pub(crate) async fn run(
             .await?;
     }
     record.begin(wall_ms());
-    // An early retry may name the challenge type whose port the CA can probably reach now. Try that
-    // type first.
+    // An attempt can start before its backoff has ended, because the balancer has opened port 80 or
+    // 443, or because a client has reached its HTTPS port. The CA can then probably reach that
+    // port, so try the challenge type that uses it first.
     if let Some(challenge) = early.and_then(|early| early.challenge) {
         record.challenge = Some(challenge);
     }

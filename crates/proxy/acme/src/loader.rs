@@ -45,8 +45,8 @@ struct Difference {
     may_repair: bool,
 }
 
-/// The host names that this load balancer has already reconciled with the KV store, each with the
-/// difference that it saw.
+/// The host names whose certificates this load balancer has already synchronised with the KV store.
+/// Each value says how the balancer's certificate differed from the one recorded in the store.
 ///
 /// A difference can persist, as when a balancer has a newer certificate for a name that it has
 /// stopped serving. Without this map, it would read the stored certificate again and again.
@@ -82,7 +82,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Reconciles the host names with a difference that is not in `handled` yet, a batch at a time.
+/// Finds the host names whose certificate may differ between this balancer and the KV store, and
+/// synchronises them in batches. Skips the differences that `handled` lists as already dealt with.
 async fn reconcile_all(
     shared: &Shared,
     snapshot: &Snapshot,
@@ -93,15 +94,17 @@ async fn reconcile_all(
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
     }
-    // The balancer repairs the KV store only for the host names that it wants. Without a working
-    // session it is assumed to be unable to write, so it only reads certificates.
+    // If the KV store has lost a certificate, this balancer may write its own copy back. It does so
+    // only for the host names for which it needs an ACME certificate. Without a working session it
+    // is assumed to be unable to write, so it only reads certificates.
     let can_write = shared.presence.status().borrow().session().is_some();
     let repairable = match wanted {
         Some(wanted) if can_write => wanted,
         _ => BTreeSet::new(),
     };
     let mut pending = differences(shared, snapshot, &repairable);
-    // Skip the host names that an earlier call has reconciled, unless their difference has changed.
+    // Skip the host names that an earlier call has synchronised with the KV store, unless something
+    // has changed since, such as the certificate's serial number here or in the store.
     handled.retain(|name, difference| pending.get(name) == Some(difference));
     pending.retain(|name, _| !handled.contains_key(name));
 
@@ -174,8 +177,10 @@ fn differences(
         let held = shared.store.held(name, &shared.config.directory);
         let recorded_serial = recorded.map(|recorded| &recorded.serial);
         let held_serial = held.as_ref().map(|held| &held.info().serial);
-        // An expired certificate is loaded only for a name that this balancer may repair.
-        // `drop_expired` would remove the certificate of an unwanted name again.
+        // Skip an expired certificate, unless this balancer needs a certificate for the name and
+        // can write to the KV store (`may_repair`). For a name in use, an expired certificate gives
+        // clients a clearer error than none. For an unused name, `drop_expired` would only remove
+        // it again.
         let is_obsolete =
             !may_repair && recorded.is_some_and(|recorded| recorded.not_after_ms < now_ms);
         if is_obsolete || !is_dns_name(name) {
@@ -244,8 +249,8 @@ async fn reconcile(
         return Ok(());
     }
 
-    // Nothing was written back. If nothing was stored either, no usable copy of the recorded
-    // certificate's private key has been found.
+    // This balancer had no usable certificate to write to the KV store. If the store has none
+    // either, although the name's record lists one, then that certificate's private key is lost.
     let is_key_lost = stored.is_none() && recorded_serial.is_some();
     if is_key_lost {
         let outdated = Versioned {

@@ -143,9 +143,9 @@ impl Issuer for Store {
             };
             let is_over = |loading_until: &Option<Instant>| {
                 let has_loading_ended = loading_until.is_none();
-                // `certificate` also records a client's visit if the certificate is missing.
-                // Repeating that is harmless, because it only sets a flag that the handshake sets
-                // anyway.
+                // If the certificate is missing, `certificate` also sets a flag that a client has
+                // asked for this name, which can speed up the next order. That side effect is
+                // harmless here, because the waiting TLS handshake sets the same flag anyway.
                 has_loading_ended || self.certificate(server_name).is_some()
             };
             drop(timeout_at(deadline, changes.wait_for(is_over)).await);

@@ -33,7 +33,8 @@ struct Signal {
 
 #[derive(Default)]
 struct State {
-    /// The most urgent request for a round since the last round began.
+    /// How soon the worker thread should process its queue. This is the most urgent request since
+    /// the thread last began to do so.
     priority: WakePriority,
     rounds_begun: u64,
     /// The number of finished rounds, or `ALL_ROUNDS` once the thread has stopped.

@@ -245,8 +245,9 @@ impl SentCounters {
 pub(crate) struct Outgoing {
     pub counters: Arc<SentCounters>,
     pace: Pace,
-    /// The second at which reporting stops, which is `AFTER_FAILURE_S` after the last failure was
-    /// reported.
+    /// The time, in seconds since the proxy started, until which calls to this upstream are
+    /// reported. Each report of a failed call sets it `AFTER_FAILURE_S` ahead. Later successful
+    /// calls need no report, because the upstream's own proxy reports them.
     reports_until: u64,
 }
 

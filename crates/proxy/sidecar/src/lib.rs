@@ -244,7 +244,8 @@ impl Sidecar {
             .retain(|service, _| plan.identities.contains(service));
         self.plan = plan;
         self.apply();
-        // `apply` reports only if the fault has changed, but the agent must learn every version.
+        // Tell the agent that the new version of the plan is in use. `apply` sends that report only
+        // if the proxy's error state has changed, for example because a port could not be opened.
         self.report_version();
         self.send_heartbeat();
     }

@@ -116,8 +116,9 @@ impl Monitor {
         if !is_below_soft_limit && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
-        // Each new destination still adds a pair, so a second limit bounds the memory. Calls beyond
-        // it get counters that nobody reads.
+        // With `PAIRS_MAX` pairs of caller and destination, new callers share the name `*`. But
+        // each new destination would still add a pair, so stop at twice that number to bound the
+        // memory. Calls of further pairs get counters that nobody reads.
         let is_below_hard_limit =
             state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
         let counters = if is_below_hard_limit {

@@ -101,8 +101,9 @@ struct OpenExchange {
     began: Instant,
     /// The status of the response, or `None` until there is one.
     status: Cell<Option<StatusCode>>,
-    /// Counts the call in the traffic statistics. Several events may report a result, such as a
-    /// failure, a departure or the drop of this value. The first one that is counted stands.
+    /// Counts the call in the traffic statistics. Several events may report a result for the same
+    /// call, such as a broken response and then the drop of this value. `CallOutcome` makes sure
+    /// that the call is not counted twice.
     outcome: CallOutcome,
 }
 

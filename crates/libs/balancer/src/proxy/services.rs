@@ -188,7 +188,8 @@ impl Services {
                 continue;
             }
             let earlier = other.selection.borrow().clone();
-            // `get` also makes the owner follow the service, even if there is nothing to copy.
+            // If the service is new to this set, `get` adds it and requests its instances from the
+            // catalog. That is needed even if the previous configuration knew no instances.
             let Some(successor) = self.get(name) else {
                 continue;
             };
@@ -272,8 +273,9 @@ fn now_ms() -> u64 {
 impl Service {
     /// Returns true if requests may keep using this service, and false if it must be added afresh.
     ///
-    /// The owner stops following a service that the catalog lacks. Such a service is reused only
-    /// until `MISSING_MS_MAX` after its creation, so that the catalog is then asked again.
+    /// The code that watches the catalog for the balancer gives up on a service that the catalog
+    /// lacks. Such a service is reused only until `MISSING_MS_MAX` after its creation, so that the
+    /// catalog is then asked again.
     fn is_reusable(&self, now_ms: u64) -> bool {
         self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
     }

@@ -289,8 +289,9 @@ impl Deadline {
         if let Some(completed_at) = upload.completed_at.get() {
             return Some(completed_at);
         }
-        // The proxy asks for the body only once it has connected to an instance. The client has not
-        // caused the delay until then, so the timeout runs from the start of the request.
+        // The request's timeout pauses while the client uploads the body. But the proxy asks for
+        // the body only once it has connected to an instance, and the time spent connecting must
+        // count. So until then, the timeout runs from the start of the request.
         let has_asked_for_body = upload.has_begun.get() || upload.waits_for_client.get();
         if has_asked_for_body {
             None

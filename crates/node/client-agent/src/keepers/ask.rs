@@ -25,22 +25,23 @@ use tribune_state::cache::Cache;
 use super::credentials;
 use super::credentials::KeeperCredentials;
 
-/// How long this agent waits for a keeper's reply.
+/// How long this agent waits for a reply when it asks another client agent for a service's
+/// instances.
 const ASK_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long a service's fetched instances are reused before its keepers are asked again.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The memory for the lists of instances that keepers have sent. It is twice the size of the
-/// largest possible list.
+/// The memory limit for the cached lists of service instances that other client agents have sent.
+/// There is room for two lists of the largest possible size.
 const LISTS_BYTES_MAX: usize = 32 << 20;
 /// The estimated memory of a cached list, in addition to its rows.
 const LIST_FIXED_BYTES: usize = 1 << 10;
 
-/// For each service, the latest attempt to fetch its instances from keepers.
+/// For each service, the latest attempt to fetch its instances from other client agents.
 type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 
-/// One attempt to fetch a service's instances from its keepers. All reads of that service share the
-/// result.
+/// One attempt to fetch a service's instances from the client agents that store them for use during
+/// a server outage. All reads of that service share the result.
 struct Round {
     asked_at: Duration,
     /// The list of instances from the previous round. It stays in use unless this round finds a
@@ -66,22 +67,25 @@ impl Round {
 /// agent that stores services for others to use while no server is reachable.
 #[derive(Default)]
 pub struct Keepers {
-    /// The addresses of the live keepers, by node name.
+    /// The addresses of the live keepers (agents that store services for others), by node name.
     pub(super) living: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The last known addresses of the keepers, for when gossip shows no live one, as after this
-    /// agent has left the pool. They should date from before an outage, so they are not updated
-    /// while this agent knows of no server.
+    /// The last known addresses of the agents that store services for others. They are the fallback
+    /// for when gossip shows no such agent, as after this agent has left the pool.
+    ///
+    /// They are not updated while this agent knows of no server, because an outage that hides the
+    /// servers from gossip may hide those agents too.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// This agent's credentials for connections with keepers. `None` if no server has issued any,
-    /// or if they were withdrawn.
+    /// The credentials with which this agent authenticates when it fetches service instances from
+    /// other agents, or serves instances to them. `None` if no server has issued any, or if they
+    /// were withdrawn.
     pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
 }
 
 impl Keepers {
-    /// Returns when this agent's credentials for keepers expire, and whether the issuing server
-    /// checked the agent's ACL token, which it skips if ACLs are disabled. Returns `None` without
-    /// credentials.
+    /// Describes the credentials that let this agent fetch service instances from other agents:
+    /// when they expire, and whether the issuing server checked this agent's ACL token. A server
+    /// skips that check if ACLs are disabled. Returns `None` without credentials.
     pub fn access(&self) -> Option<KeeperAccess> {
         let note = &self.pass.load_full()?.note;
         Some(KeeperAccess {
@@ -90,8 +94,9 @@ impl Keepers {
         })
     }
 
-    /// Asks the keepers of a service for its instances. Returns the newest server-signed list among
-    /// their replies and the previously fetched list.
+    /// Fetches a service's instances from the client agents that store them for use during a server
+    /// outage. Returns the newest server-signed list among their replies and the previously fetched
+    /// list.
     pub async fn list(&self, now: Duration, service: &ServiceName) -> Option<SealedRows> {
         let credentials = &self.pass.load_full()?;
         let round = self.current_round(now, service);
@@ -100,7 +105,8 @@ impl Keepers {
             if keepers.is_empty() {
                 keepers = self.remembered.load_full();
             }
-            // Each service is stored by only a few of the keepers, its holders.
+            // `keepers` lists all agents that store services for others. Ask only the few to which
+            // this service is assigned.
             let holder_names = holders(service, keepers.keys().map(String::as_str));
             let addresses = holder_names
                 .into_iter()
@@ -110,7 +116,8 @@ impl Keepers {
 
             let candidates = answers.into_iter().flatten().chain(round.earlier.clone());
             let newest = candidates.max_by_key(SealedRows::recency);
-            // The round was cached before its list arrived, so insert it again with the right size.
+            // `round` was put in the cache before the replies arrived. It is about to hold the
+            // instances in `newest`, so insert it again to make the cache count their memory.
             let bytes = cached_bytes(service, newest.as_ref());
             self.rounds().insert(service.clone(), round.clone(), bytes);
             newest

@@ -39,15 +39,17 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 /// service's instances.
 pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
-/// What an agent and a keeper each need to authenticate the other.
+/// What a client agent needs to authenticate itself and its peer, when one of them fetches cached
+/// service instances from the other.
 #[derive(Serialize, Deserialize)]
 pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
-    /// A server's statement that the holder of `certificate` may exchange services with other
-    /// agents until an expiry time.
+    /// A permit, issued by a server, that lets the holder of `certificate` fetch cached service
+    /// instances from other client agents and serve instances to them. It has an expiry time.
     pub note: Note,
-    /// A server's signature over `note`, which the other agent verifies.
+    /// A server's signature over the permit in `note`. When two agents connect, each sends its
+    /// signature, so that the peer can verify that a server has issued the permit.
     signature: Bytes,
     pub servers: ServerKeys,
 }
@@ -64,8 +66,9 @@ impl KeeperCredentials {
         let _ = std::fs::remove_file(data_dir.join(FILE));
     }
 
-    /// Creates a self-signed certificate, asks a server to sign a note for it, and saves the
-    /// resulting credentials in `data_dir`.
+    /// Creates a self-signed certificate, and asks a server for a signed permit that lets the
+    /// certificate's holder fetch service instances from other agents and serve instances to them.
+    /// Saves the resulting credentials in `data_dir`.
     pub async fn request(
         agent: &dyn Cluster,
         caller: Caller,

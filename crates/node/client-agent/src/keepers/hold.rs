@@ -30,11 +30,14 @@ use super::ask::Keepers;
 use super::credentials;
 use super::credentials::SHORT_BYTES_MAX;
 
-/// The shortest time between two queries for the names of all services, from which a keeper works
-/// out its share.
+/// The shortest time between two queries for the names of all services. From those names, this
+/// agent works out which services it must store for other agents.
 const NAMES_PAUSE: Duration = Duration::from_secs(1);
-/// The longest wait of the blocking query for the names of all services. It is short because a
-/// keeper's share also changes when another keeper joins or leaves, which does not end the query.
+/// The longest wait of the blocking query for the names of all services.
+///
+/// Several agents divide those services among themselves, and store them for use during a server
+/// outage. When such an agent joins or leaves, the services must be divided anew, but the query
+/// does not return. The wait is short so that this agent notices the change soon.
 const NAMES_WAIT: Duration = Duration::from_secs(3);
 
 /// The most client agents that can fetch service instances from this agent at the same time.
@@ -62,7 +65,8 @@ impl Keeper {
         self.keepers.pass.load().is_some()
     }
 
-    /// Keeps an up-to-date view of each service that is assigned to this keeper.
+    /// Keeps an up-to-date local copy of each service that is assigned to this agent, so that other
+    /// agents can fetch the service's instances from here while no server is reachable.
     pub async fn hold(&self, agent: &dyn Cluster, tokens: &watch::Receiver<AgentTokens>) {
         let mut names_index = Index(0);
         let mut held = SortedSet::<FeedTopic>::new();
@@ -79,8 +83,9 @@ impl Keeper {
                 ..Read::stale(&caller)
             };
             let names = agent.read(query::services(), read).await;
-            // Without a leader, this keeper could drop the services that it has, and then be unable
-            // to fetch their replacements.
+            // Change which services this agent stores for others only while the cluster has a
+            // leader. Otherwise the agent could drop the services that were reassigned to other
+            // agents, and then be unable to fetch those that were newly assigned to it.
             let may_change_share = self.has_credentials() && agent.contact().known_leader;
             if may_change_share && let Ok(names) = names {
                 names_index = names.shared().answer().index;
@@ -178,8 +183,9 @@ impl Keeper {
         let mut stream = own_credentials.accept(socket).await?;
         let service: ServiceName = credentials::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();
-        // `hand_out` returns `None` if the service is not assigned to this keeper, because a view
-        // left over from an earlier assignment may be outdated.
+        // Look up the cached instances that the peer has asked for. `hand_out` returns `None` if
+        // storing this service is not this agent's job at present, because instances left over from
+        // an earlier assignment may be outdated.
         let keeper_names = living.keys().map(String::as_str);
         let signed_list = self
             .store

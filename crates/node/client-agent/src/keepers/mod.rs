@@ -35,12 +35,14 @@ use crate::cache_file;
 use crate::keepers::credentials::KeeperCredentials;
 use crate::server_connection::Dialer;
 
-/// The file in the data directory with the last known addresses of the keepers.
+/// The file in the data directory with the last known addresses of the keepers: the client agents
+/// that store services for others to use during a server outage.
 const ADDRESSES_FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// How often an agent renews its credentials. Frequent renewal means that they are far from expiry
-/// when the servers become unreachable.
+/// How often an agent renews the credentials with which it fetches service instances from other
+/// agents during a server outage. Only a server can renew them, so they should be far from expiry
+/// when an outage begins.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_TIME: Duration = Duration::from_secs(1);
 /// How long an agent waits before it asks again for credentials that a server has refused.
@@ -53,12 +55,15 @@ pub struct KeeperConfig {
     pub members: watch::Receiver<Members>,
     pub tokens: watch::Receiver<AgentTokens>,
     pub data_dir: Option<PathBuf>,
-    /// The socket on which this agent serves its stored services. `None` if it is not a keeper.
+    /// The socket on which other agents can fetch cached service instances from this agent during a
+    /// server outage. `None` if this agent does not offer that.
     pub listener: Option<TcpListener>,
 }
 
-/// Tracks which keepers are alive, and renews this agent's credentials for connecting to them. If
-/// this agent is a keeper itself, also holds and serves the services that are assigned to it.
+/// Tracks the live keepers (client agents that store services for others to use during a server
+/// outage), and renews this agent's credentials for connecting to them. If this agent is a keeper
+/// itself, also caches the instances of the services that are assigned to it, and sends them to the
+/// agents that ask.
 pub(super) async fn run(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -74,19 +79,23 @@ pub(super) async fn run(
     if let Some(data_dir) = &data_dir
         && let Some(saved) = KeeperCredentials::load(data_dir)
     {
-        // This agent filters the instances from keepers by the saved ACL rules of its DNS token and
-        // its default token. Those rules are trusted only until the saved credentials expire.
+        // During a server outage, this agent must apply ACLs itself to the instances that it
+        // fetches from other agents. For that, it has saved the rules of its DNS token and its
+        // default token. The rules were saved when the credentials were last renewed, so do not
+        // load them if those credentials have expired.
         let is_still_valid = wall_ms() < saved.note.until_ms;
         if is_still_valid {
             own_permissions::load(store, &tokens.borrow(), data_dir);
         }
-        // The saved credentials let this agent ask keepers even if it restarts during an outage.
-        // The other end of each connection checks their expiry.
+        // With the saved credentials, this agent can fetch service instances from other agents even
+        // if it restarts during a server outage. Expired credentials do no harm here, because the
+        // peer checks the expiry time on each connection.
         keepers.pass.store(Some(Arc::new(saved)));
     }
     let is_keeper = listener.is_some();
-    // True once this agent is a keeper or has seen one in the gossip pool. Until then, credentials
-    // would be useless, and are not requested.
+    // True once this agent, or one that it has seen in the gossip pool, offers to store services
+    // for others. Until then, this agent does not ask a server for the credentials that fetching or
+    // serving those services requires.
     let has_keepers = watch::Sender::new(is_keeper);
     let keeping = async {
         if let Some(listener) = listener {
@@ -109,8 +118,9 @@ pub(super) async fn run(
     tokio::join!(following, renewing, keeping);
 }
 
-/// Stores the gossip pool's live keepers in `keepers.living`. The last non-empty list also goes to
-/// `keepers.remembered` and to disk, as a fallback for when gossip shows no live keeper.
+/// Watches the gossip pool for live agents that store services for others, and puts their addresses
+/// in `keepers.living`. The last non-empty list also goes to `keepers.remembered` and to disk, as a
+/// fallback for when gossip shows no such agent.
 async fn follow_pool(
     keepers: &Keepers,
     dialer: &Dialer,
@@ -148,8 +158,9 @@ async fn follow_pool(
         let living = Arc::new(living);
         keepers.living.store(living.clone());
 
-        // An outage may make keepers vanish from gossip too, so update the remembered addresses
-        // only while this agent knows of a server.
+        // An outage that hides the servers from gossip may also hide the agents that store services
+        // for others, just when their addresses are needed. So update the remembered addresses only
+        // while this agent knows of a server.
         let has_server = !own_cluster.borrow().servers.is_empty();
         if has_server && !living.is_empty() {
             let previous = keepers.remembered.swap(living.clone());
@@ -167,8 +178,9 @@ async fn follow_pool(
     }
 }
 
-/// Waits until the gossip pool contains a keeper, and then periodically asks a server for new
-/// credentials.
+/// Periodically asks a server for new credentials, which agents need in order to fetch cached
+/// service instances from each other. Starts only once some agent in the gossip pool offers to
+/// serve such instances.
 async fn renew_credentials(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,

@@ -357,9 +357,9 @@ impl ServerLink {
                 // request that all servers with ACL support know.
                 let rules = self.request_rules(caller, Consistency::Stale).await;
                 let supports_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
-                // Drop the token only for a server that is too old to know tokens. Otherwise the
-                // request would wrongly run with anonymous permissions, so it is repeated
-                // unchanged, and the caller gets the result of that second attempt.
+                // If the server is too old to know ACL tokens, try again without the token. If the
+                // server does know them, keep the token for the second attempt, or the request
+                // would wrongly run with anonymous permissions.
                 let caller = if supports_tokens {
                     caller.clone()
                 } else {
@@ -371,9 +371,11 @@ impl ServerLink {
         }
     }
 
-    /// Sends an encoded request to a server, and returns its `Reply`, which counts as shown to a
-    /// client. Use this for requests such as writes, but not for queries, whose results arrive in
-    /// another format.
+    /// Sends an encoded request to a server, and returns its `Reply`. Use this for requests such as
+    /// writes, but not for queries, whose results arrive in another format.
+    ///
+    /// A client may see the reply, so this calls `note_shown`, which stops later reads from
+    /// treating older cached data as current.
     pub async fn request_reply(
         self: &Arc<Self>,
         kind: RequestKind,
@@ -441,7 +443,8 @@ impl ServerLink {
             after: ANSWER_AT_ONCE,
             seen_at,
         };
-        // The kind only decides what happens during an outage. The server follows `consistency`.
+        // `RequestKind::Stale` makes the request fail at once if no server is reachable. It does
+        // not make the read stale, because the server follows `consistency`.
         let fails_if_unreachable = RequestKind::Stale;
         self.request_rows(fails_if_unreachable, Source::Agent, read)
             .await?
@@ -451,8 +454,9 @@ impl ServerLink {
 
     /// Sends a read to a server, and returns the rows of its answer without decoding them.
     ///
-    /// Some reads are for the agent itself, so a caller that returns the rows to a client must call
-    /// `note_shown`.
+    /// A caller that passes the rows on to a client must call `note_shown`, so that later reads do
+    /// not treat older cached data as current. This function leaves that to the caller, because the
+    /// results of the agent's own reads never reach a client.
     pub async fn request_rows(
         self: &Arc<Self>,
         kind: RequestKind,
@@ -563,7 +567,8 @@ impl ServerLink {
 
     /// Handles a connection that has closed, or could not be opened.
     fn on_closed(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, error: &io::Error) {
-        // This does the work of `step` by hand, because more must follow the effects under the
+        // `step` would release the lock right after updating `state.requests`. Do its work by hand
+        // here, so that the check for an outage and the removal of the connection happen under the
         // same lock.
         let is_new_outage = {
             let mut state = self.state();

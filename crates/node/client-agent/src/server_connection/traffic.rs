@@ -139,8 +139,9 @@ impl Traffic {
             return PendingWork::Handled;
         }
 
-        // A stream gets here only if its channel is full or closed. It then ends whatever the
-        // answer says, and its consumer opens a new one from the last change that it received.
+        // If `received` belongs to a stream, the stream's channel must be full or closed, or we
+        // would have returned above. The stream is then ended, even if `received` is not an error.
+        // Its consumer opens a new stream from the last change that it received.
         let is_failed_request = received.is_failure() && !is_stream;
         let finished = if is_failed_request {
             // If the request was also sent to another server, which may still succeed, `refused`
@@ -180,12 +181,13 @@ impl Traffic {
             return Ok(PendingWork::Handled);
         };
         let has_same_leader = head.leader != NO_LEADER && head.leader == self.contact.leader;
-        // A report postpones the agent's next status request, unless the leader has changed. All
-        // agents hear of a new leader at once, and would poll in step if they restarted their
-        // timers then.
+        // A server has sent the cluster's status unasked, so the agent can postpone its next poll
+        // for the status. It does not do so if the leader has changed. All agents hear of a new
+        // leader at once, and would poll in step if they restarted their timers then.
         let is_from_current_server = self.requests.reported_status(now, id, has_same_leader);
         if !is_from_current_server {
-            // Another server may be cut off from the leader, so its status is ignored.
+            // Ignore a status from any server but the one that the agent currently uses, because
+            // the sender may be cut off from the leader.
             return Ok(PendingWork::Handled);
         }
         self.note_contact(now, id, head);

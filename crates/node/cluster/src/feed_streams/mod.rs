@@ -273,8 +273,9 @@ impl FeedReader {
         if may_have_lost_writes {
             return self.position;
         }
-        // A subscriber can skip to `quiet_until` if it has the last change, and if that does not
-        // move it back before a write that it has begun to receive.
+        // The subscribed data has not changed between `quiet_from` and `quiet_until`. So a
+        // subscriber that has received everything up to `quiet_from` can skip to `quiet_until`,
+        // unless it is already further ahead.
         let is_in_quiet_stretch = has_received_all_up_to(self.position, quiet_from)
             && self.position.index <= quiet_until.index;
         // `place` is set for a position in the middle of one write's changes.
@@ -304,7 +305,7 @@ impl FeedReader {
                 }
                 None => self.next_of_group().await?,
             };
-            // Both sources return `None` to have this loop look again.
+            // `batch` is `None` if there are no changes to return yet. The loop then tries again.
             if let Some(batch) = batch {
                 self.position = batch.end;
                 if !batch.is_empty() {
@@ -350,8 +351,9 @@ impl FeedReader {
             // While `registration` exists, the group's task writes new changes straight to the
             // connection. Dropping it advances `self.position` past those changes.
             let mut registration = self.group.direct.add(&mut self.position, send_now.clone());
-            // A batch that was published before the registration is not written directly, so sleep
-            // only if there is none.
+            // The task that fetches changes writes a batch to this subscriber's connection only if
+            // `registration` already exists. A batch that arrived just before then must be read
+            // from `latest` instead, so sleep only if there is no such batch.
             if matches!(self.latest.has_changed(), Ok(false)) {
                 registration.woken().await;
                 return Ok(None);

@@ -464,8 +464,8 @@ impl PortAccess {
             None => self.admit_old(purpose, endpoints)?,
         }
 
-        // `WITH_WAN_KEY` differs from `CLIENT_AGENTS` only in the gossip key, and authentication is
-        // over.
+        // `WITH_WAN_KEY` marks a `CLIENT_AGENTS` connection that authenticates with the WAN pool's
+        // gossip key. Authentication is done, so the caller need not tell the two apart.
         let purpose = if purpose == WITH_WAN_KEY {
             CLIENT_AGENTS
         } else {
@@ -546,8 +546,8 @@ impl PortAccess {
         } else {
             fault_of(&error)
         };
-        // `InvalidCertificate` means that rustls could not use the peer's certificate, for example
-        // because it is malformed. So it does not occur if this server lacks its own.
+        // Decide which side the log message blames. `InvalidCertificate` means that rustls could
+        // not use the peer's certificate, for example because it is malformed.
         let is_peer_at_fault = matches!(
             rustls_error(&error),
             Some(rustls::Error::InvalidCertificate(_))
@@ -570,7 +570,9 @@ impl PortAccess {
     /// peer may be a gossip member whose version of Tribune is too old to send such a proof.
     fn admit_old(&self, purpose: u8, endpoints: Endpoints) -> io::Result<()> {
         let old = self.old_agents();
-        // For every other purpose, the peer must have the address of an old server.
+        // A client agent's connection must come from the address of a client agent whose version is
+        // too old to prove that it knows the gossip key. Any other connection must come from the
+        // address of an equally old server.
         let is_client = purpose == CLIENT_AGENTS;
         let addresses_of_old_agents = old.running(is_client);
         let accepts_plain_gossip = self.keyring.borrow().accepts_plain_text();

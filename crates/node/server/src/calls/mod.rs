@@ -84,8 +84,9 @@ impl From<String> for AgentRefusal {
 const HOUR_MS: u64 = 3_600_000;
 /// How long an agent's permit to exchange cached service instances is valid if ACLs are enabled.
 const PERMIT_MS_WITH_ACLS: u64 = HOUR_MS;
-/// How long an agent's permit is valid if ACLs are disabled. It can be much longer than with ACLs,
-/// because the permit does not depend on a token that might be revoked.
+/// How long an agent's permit to fetch cached service instances from other agents, and to serve
+/// instances to them, is valid if ACLs are disabled. It can be much longer than with ACLs, because
+/// the permit does not depend on a token that might be revoked.
 const PERMIT_MS_WITHOUT_ACLS: u64 = 7 * 24 * HOUR_MS;
 
 /// How long `ServerCall::SaveBackup` waits for the backup file to be written. After that it answers
@@ -461,8 +462,10 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     let agent_token = caller.clone().of_client_agent();
     let resolve_permissions = || server.permissions(agent_token.clone(), Consistency::Default);
     let permissions = match (resolve_permissions().await, new_node) {
-        // A new machine's agent has made up its token's secret, so that token is denied at first.
-        // Create it on the authority of the setup token, and look up the permissions again.
+        // A new machine has no ACL token of its own yet, only `setup_token`, a shared token that
+        // allows adding nodes. Its agent therefore sends a random secret, which is denied at first.
+        // Use `setup_token` to create the node's token with that secret, and look up the
+        // permissions again.
         (Err(ClusterError::Denied(_)), Some((setup_token, node_id))) => {
             add_node(
                 server,

@@ -210,8 +210,9 @@ async fn carry_out(
         return Err(ModeRefusal::EarlierVersion.into());
     }
 
-    // Standby only pauses the writes of a serving cluster, which goes on answering Consul's agents.
-    // So there is no change of gossip tags to wait for.
+    // The servers' gossip tags decide whether Consul's agents treat them as servers, so wait until
+    // the tags match the new mode. Skip that for standby, which only pauses the writes of a serving
+    // cluster and does not hide its servers.
     if mode != Mode::Standby
         && let Some(pool) = pool
     {
@@ -255,10 +256,11 @@ async fn verify_and_announce_stopped(
     Ok(())
 }
 
-/// Returns the Consul servers that `probe` must find stopped before the mode changes. These are all
-/// of them for a switch to serving, and otherwise those that the operator has listed.
+/// Returns the Consul servers that `probe` must find stopped before this cluster changes its mode
+/// during a migration. A switch to `Serving`, the mode in which the cluster accepts writes, needs
+/// all of them stopped. Any other switch needs only those that the operator has listed.
 ///
-/// A switch to serving is refused in two cases:
+/// A switch to `Serving` is refused in two cases:
 /// - A Consul server is alive, and the operator has not listed it as stopped.
 /// - Consul's client agents are in the pool, and a Tribune server is not configured to serve them.
 fn servers_to_probe<'a>(
@@ -359,8 +361,11 @@ async fn await_tags(pool: &PoolHandle, is_cluster_serving: bool) {
     drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all_switched)).await);
 }
 
-/// True if the server is `offered` to Consul's agents in a serving cluster, or hidden from them
-/// otherwise. A server without the setting `serve_consul_agents` is not offered in either case.
+/// True if the gossip tags of `server` match the cluster's new mode.
+///
+/// If the cluster is to work normally (`is_cluster_serving`), the tags must present `server` to
+/// Consul's agents as a server, unless its setting `serve_consul_agents` is off. Otherwise the tags
+/// must hide `server` from those agents.
 fn has_switched(server: &ModeServer, is_cluster_serving: bool) -> bool {
     if is_cluster_serving {
         server.offered || !server.serves_consul_agents
@@ -475,7 +480,8 @@ pub(super) fn servers(members: &Members) -> Vec<ModeServer> {
 /// Describes a member of the gossip pool. Returns `None` unless it is one of Tribune's servers.
 fn mode_server(member: &Member) -> Option<ModeServer> {
     let tags = &member.tags;
-    // `ROLE` is the tag that changes with the mode: a hidden server poses as a client in it.
+    // Consul's agents recognise a server by its `ROLE` tag. To hide from them, a Tribune server
+    // sets that tag as if it were a client agent.
     let poses_as_server = tags.get(ROLE) == Some(ROLE_SERVER);
     // Tribune sets `TRIBUNE_ROLE` only in gossip pools that Consul's agents can join.
     let is_pool_open_to_consul = tags.get(TRIBUNE_ROLE).is_some();

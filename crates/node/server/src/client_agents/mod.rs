@@ -382,7 +382,8 @@ impl RequestHandler {
             AgentWork::OwnRead(read) => {
                 self.read(read, Source::Agent, remaining, reservation).await
             }
-            // All writes have this variant by now, and `sender` says who sent them.
+            // `AgentConnection::start` has already converted the other kinds of write to this
+            // variant.
             AgentWork::WriteOf(origin, command, mut write) => {
                 write.caller = write.caller.of_client_agent();
                 write.client = Some(self.agent.address);
@@ -576,8 +577,9 @@ impl RequestHandler {
                 // Closing the connection makes the agent send its requests to another server.
                 return self.agent.stopping.cancel();
             }
-            // The first three errors are replaced for all agents. A denial is replaced only for an
-            // agent that has not announced with `KnowsTokens` that it can decode one.
+            // Older agents cannot decode the first three errors below, so every agent gets a
+            // similar error that all versions know. `Denied` is replaced only if the agent has not
+            // announced with `KnowsTokens` that it can decode that error.
             let error = match error {
                 ClusterError::RateLimited => ClusterError::Overloaded,
                 ClusterError::Unsaved => ClusterError::LeadershipLost,
@@ -592,9 +594,10 @@ impl RequestHandler {
     }
 
     fn status_frame(&self) -> Vec<u8> {
-        // Build the head first, so that the status is at least as new as the leader that the head
-        // names. The agent asks again only when a head names a new leader, so it would keep an
-        // outdated status that arrived under such a head.
+        // The header of each answer names the current leader, and the agent asks for the status
+        // again when that leader changes. So build the header before reading the status. In the
+        // opposite order, an election in between could pair the new leader with an outdated status,
+        // which the agent would then keep.
         let head = self.head(Content::Reply);
         let reply = Reply::Status(Box::new(self.agent.server.status()));
         frame::of_parts(&head, &agent_message::encode(&reply))

@@ -410,12 +410,13 @@ async fn test_data(
     tests
 }
 
-/// Returns the primary that a datacenter names in `report`, or an empty name if that does not count
-/// for the comparison with the other datacenter.
+/// Returns the primary datacenter that `report` names, for the check that two datacenters agree on
+/// their primary. Returns an empty name if the check should ignore this side's primary.
 ///
-/// With ACLs, the primary counts. So the comparison fails if only one side has ACLs, which is a
-/// misconfiguration. If neither has, only the service mesh can need a primary, and it counts if
-/// both sides name one.
+/// A datacenter with ACLs needs a primary, so its name is returned. If only one side has ACLs, the
+/// side without them gets an empty name, so that the check reports this misconfiguration. If
+/// neither side has ACLs, only the service mesh can need a primary, so the names are compared only
+/// if both are set.
 fn primary_to_compare<'a>(
     report: &'a DatacenterReport,
     has_acl_enabled: bool,

@@ -133,16 +133,18 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
 /// Checks whether this datacenter can become the primary, and starts the promotion. Returns the
 /// report of the checks, whether or not a promotion follows.
 ///
-/// A planned promotion that is not forced only stores the claim in both datacenters, and a
-/// background task completes it. Every other promotion takes effect before this function returns.
+/// If the old primary is reachable and the promotion is not forced, this function only records the
+/// promotion here and in the old primary, and a background task completes it. Every other promotion
+/// takes effect before this function returns.
 async fn promote(
     server: &Server,
     caller: &Caller,
     permissions: &Permissions,
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
-    // A new primary needs the record of its writes and copies, to tell whether it has missed any.
-    // That record begins only once all of its servers have been upgraded.
+    // To tell whether it has missed writes of other datacenters, this datacenter needs a record of
+    // which writes it has made or replicated. It starts keeping that record only once all of its
+    // servers have been upgraded.
     if !server.view().copies().has_begun() {
         let name = &server.profile.datacenter;
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
@@ -184,8 +186,8 @@ async fn promote(
         return Ok(report);
     }
 
-    // The promotion is forced, or the old primary cannot hand over. If it can, try to save its last
-    // changes first.
+    // If `is_planned` is true here, the promotion is forced although the old primary is reachable.
+    // Try to fetch that datacenter's last changes before taking over, so that they are not lost.
     if is_planned {
         match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) => {

@@ -153,8 +153,9 @@ impl ScopeCopy<'_> {
                         "cannot revoke the tokens of logins that have ended"
                     );
                 }
-                // A failure need not be remembered. Replication shows which tokens the primary has
-                // deleted, and it is asked again later for the others.
+                // Carry on even if the primary could not be asked to delete the tokens. Replication
+                // will show which of them still exist there, and their deletion is requested again
+                // later.
                 FollowInput::RevocationsSent
             }
             FollowStep::Pause(time) => {

@@ -217,7 +217,10 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
             // There is no `answer` if the primary runs a version that is too old for the query.
             answer.is_some_and(|answer| !answer.has_news)
         } else {
-            // Without a position in its log, the primary cannot be asked for newer changes.
+            // This datacenter has not finished its first replication of `scope`, so it has no log
+            // position from which to ask the primary for newer changes. Rely on the replication
+            // task's status instead. Do not wait for ACL data (`Access`), because the mesh does not
+            // need the primary's tokens.
             scope == CopyScope::Access || has_task_caught_up(server, &scope)
         };
         if !is_scope_current {

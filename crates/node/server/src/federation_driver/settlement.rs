@@ -33,11 +33,12 @@ struct AwaitedScope {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// The heads of the datacenters other than `source`, each with its name. Empty if the operator
-    /// has named the rows.
+    /// For each third datacenter (neither this one nor `source`), its name and its report of which
+    /// writes it has seen. The reports are used to check that overwriting rows in `source` undoes
+    /// no newer write. Empty if the operator has skipped that check by listing the rows by name.
     ///
-    /// An error is kept here until the rows are finally chosen, because it matters only if one of
-    /// them is in this scope.
+    /// If fetching the reports has failed, the error is stored rather than returned at once,
+    /// because it matters only if a row to be overwritten belongs to `scope`.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
@@ -123,15 +124,19 @@ fn must_await(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
     chosen.is_empty() || has_chosen_row(scope, chosen)
 }
 
-/// True if the operator has named the rows, and so accepts the risk of undoing a newer write.
+/// True if the operator's request lists the conflicting rows by name, instead of selecting all of
+/// them. That counts as consent to overwrite those rows without checking whether a newer write
+/// would be undone.
 fn accepts_risk(settlement: &Settlement) -> bool {
     !settlement.names.is_empty()
 }
 
-/// Checks that this datacenter's versions of the `chosen` rows may overwrite those of the source.
+/// Checks that this datacenter's versions of the `chosen` rows may overwrite those in the
+/// datacenter that it replicates them from.
 ///
-/// Returns only the chosen rows in the `awaited` scopes. A conflict in another scope stays open,
-/// because nothing shows that this copy is up to date in that scope.
+/// `awaited` lists the sets of rows for which the caller has waited until replication caught up.
+/// Only the chosen rows in those sets are returned. Other rows are left in conflict, because this
+/// datacenter's versions of them may be outdated.
 fn check_keeping_copy(
     current: &CurrentContext,
     settlement: &Settlement,
@@ -152,8 +157,9 @@ fn check_keeping_copy(
     Ok(chosen)
 }
 
-/// Fails if the heads show that another datacenter may have a newer write to a `chosen` row in the
-/// `awaited` scope.
+/// Fails if overwriting the `chosen` rows with this datacenter's versions might undo a newer write
+/// in another datacenter. The check uses the reports in `awaited`, in which other datacenters say
+/// which writes they have seen. It covers only the rows in `awaited.scope`.
 fn check_heads(
     current: &CurrentContext,
     chosen: &BTreeSet<RowId>,
@@ -217,9 +223,12 @@ impl From<SettleError> for CallError {
     }
 }
 
-/// Waits until the copy of `scope` has all changes of the datacenter `source`, and returns that
-/// datacenter's head. A copy that is behind could undo a recent change, such as the revocation of a
-/// token.
+/// Waits until this datacenter has replicated all changes to the rows in `scope` from the
+/// datacenter `source`. Returns the log position of `source`, and its report of which writes it has
+/// seen.
+///
+/// The caller is about to overwrite rows in `source` with the local versions. Outdated versions
+/// could undo a recent change there, such as the revocation of a token.
 async fn await_changes(
     server: &Server,
     scope: &CopyScope,
@@ -256,8 +265,8 @@ async fn await_changes(
     // Two log positions can be compared only within one epoch. Each election, restore or recovery
     // begins a new epoch.
     let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
-    // Without news, the source has not changed this scope since the cursor, so there is nothing to
-    // wait for.
+    // Wait until replication reaches the log position that `source` has reported. Skip the wait if
+    // `has_news` is false, which means that `source` has no changes that we lack.
     let has_caught_up = wait_briefly_while(|| answer.has_news && !has_arrived()).await;
     if has_caught_up {
         Ok(answer.head)
@@ -275,8 +284,9 @@ fn outdated_copy(source: &str, reason: &dyn Display) -> String {
     )
 }
 
-/// Asks every known datacenter, except this one and `source`, for its head in `scope`. Leaves out a
-/// datacenter that has ACLs disabled, or whose version is too old for the query.
+/// Asks every known datacenter, except this one and `source`, for its log position and for which
+/// writes to the rows in `scope` it has seen. Leaves out a datacenter that has ACLs disabled, or
+/// whose version is too old for the query.
 async fn heads_of_other_copies(
     server: &Server,
     scope: &CopyScope,

@@ -36,7 +36,8 @@ struct Condition {
     failure: Option<String>,
 }
 
-/// Whether the status of a copy appears in a datacenter's report.
+/// Whether a datacenter's report includes the replication status of one set of rows, such as the
+/// keys below a prefix.
 enum Inclusion {
     Included,
     /// The caller has asked about other data.
@@ -113,9 +114,10 @@ fn follows_primary(scope: &CopyScope) -> bool {
     !matches!(scope, CopyScope::Keys(_))
 }
 
-/// Returns a status message about all differences between the copy of `scope` and its source: both
-/// those to settle and the revocations. The message names the rows only if the caller may read
-/// them.
+/// Returns a status message about the rows in `scope` that differ between this datacenter and the
+/// one that it replicates from. It covers both conflicts that an operator must resolve, and tokens
+/// that were revoked here but still exist in the primary. The message names the rows only if the
+/// caller may read them.
 fn differences_summary(
     current: &CurrentContext,
     scope: &CopyScope,

@@ -465,8 +465,9 @@ async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
         .answer()
         .at;
     let view = server.state();
-    // A follower that lags far behind lets the leader answer the consistent read instead of
-    // catching up, so `view` may still lack acknowledged writes.
+    // A follower that lags far behind forwards the read above to the leader instead of catching up.
+    // Its own `view` may then lack acknowledged writes and must not be used, so report that this
+    // server cannot keep up.
     if view.at() < newest_position {
         return Err(ClusterError::Overloaded);
     }

@@ -20,11 +20,14 @@ use crate::records::ChallengeKind;
 const DEBT_PER_FAILURE_MS: u64 = 12 * MINUTE_MS;
 /// The largest debt, or time until all failed validations are forgiven, that the CA allows.
 const DEBT_MS_MAX: u64 = 5 * DEBT_PER_FAILURE_MS;
-/// The minimum pause between a failed validation and a retry that a client's visit triggers. The
-/// entries are for one, two, three, and four or more failures that the CA has not forgiven yet.
+/// After a failed validation, a client's TLS handshake for the host name can trigger a new
+/// certificate order. These are the minimum pauses between the failure and that order, when one,
+/// two, three, and four or more failures still count against the CA's rate limit.
 const VISIT_PAUSES_MS: [u64; 4] = [3 * SECOND_MS, 3 * SECOND_MS, 20 * SECOND_MS, MINUTE_MS];
-/// Once the CA has refused more orders than this for a host name, a retry after a client's visit
-/// waits for `LATE_VISIT_PAUSE_MS`. The CA blocks a name that fails too many times in a row.
+/// A client's TLS handshake suggests that a host name has become reachable, so it can trigger the
+/// retry of a failed order. Once the CA has refused more orders than this for the name, such a
+/// retry waits for `LATE_VISIT_PAUSE_MS`, because the CA blocks a name that fails too many times in
+/// a row.
 const FREQUENT_REFUSALS_MAX: usize = 120;
 const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
 /// Once the CA has refused more orders than this for a host name, clients' visits trigger no more
@@ -56,8 +59,9 @@ struct LastFailure {
     /// When the CA allows the next validation.
     #[serde(rename = "AllowedMs")]
     allowed_at_ms: u64,
-    /// The earliest time for a retry that a client's visit triggers, or `None` if the CA has
-    /// refused so many orders that visits trigger no more.
+    /// The earliest time at which a client's TLS handshake for the host name may trigger a new
+    /// certificate order. `None` if the CA has refused so many orders that handshakes trigger no
+    /// more.
     #[serde(rename = "VisitMs")]
     visit_at_ms: Option<u64>,
     /// True if the failed certificate order was itself an early retry, started before its backoff
@@ -120,8 +124,9 @@ impl FailedValidations {
 
         let rate_limit_wait_ms = wait_for_room_ms(debt_ms, 1);
         let allowed_at_ms = now_ms + rate_limit_wait_ms.max(attempt.retry_after_ms);
-        // If port 80 or 443 has not been tried, the operator may fix the failure by opening it.
-        // Retries after visits must leave one validation unused, so that we can order at once then.
+        // If port 80 or 443 has not been tried, the operator may fix the failure by opening it, and
+        // we then want to order again at once. So the retries that clients' TLS handshakes trigger
+        // must leave room for one more failed validation in the CA's rate limit.
         let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
         let reserved_failures = u64::from(has_untried_port);
         let reserve_kept_at_ms = now_ms + wait_for_room_ms(debt_ms, 1 + reserved_failures);

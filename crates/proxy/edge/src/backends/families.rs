@@ -62,9 +62,9 @@ struct FamilyKey {
     /// True for a server outside the catalog, such as an authentication server. The load balancer's
     /// timeouts and TLS settings for service instances do not apply to it.
     is_external: bool,
-    /// The service, tags and filter that select the instances. The family's settings carry them for
-    /// the error message when no instance is available, so each such selection needs its own
-    /// family.
+    /// The service, tags and filter that select the instances. They appear in the error message
+    /// when no instance is available. Backends with equal keys share their settings, including
+    /// these values, so backends that select different instances need different keys.
     selected: Option<Selected>,
 }
 
@@ -166,9 +166,11 @@ impl Families {
         ok_or_log(BY_HOST, self.create_by_host())
     }
 
-    /// Creates the backend for `service = "*"` in a family of its own, which is not cached. Only a
-    /// new family provides the receiver of selected services. The backend's key has no options, so
-    /// the balancer's settings apply unchanged.
+    /// Creates the backend for `service = "*"`, with the balancer's settings unchanged. Also
+    /// returns a channel that yields each new service that a request selects by its host name.
+    ///
+    /// The backend gets a new `Family` (settings and connection pools) instead of a cached one,
+    /// because only `Family::new` returns that channel.
     fn create_by_host(&self) -> Result<(Arc<Backend>, mpsc::Receiver<Instances>), BackendError> {
         let Config {
             balancer,
@@ -184,8 +186,8 @@ impl Families {
         Ok((Arc::new(backend), selected_services))
     }
 
-    /// Creates a backend for `service` in the family for `family_key`. The first such backend
-    /// creates the family.
+    /// Creates a backend for `service`. Backends with the same `family_key` share one `Family`,
+    /// which holds their settings and connection pools. The first of them creates it.
     fn backend_in_family(
         &mut self,
         family_key: &FamilyKey,
@@ -203,7 +205,8 @@ impl Families {
         Ok(backend)
     }
 
-    /// Returns the cached family for `family_key`, or `None` if no backend uses one at the moment.
+    /// Returns the `Family` (settings and connection pools) that the backends with `family_key`
+    /// share, or `None` if there is no such backend at the moment.
     fn find_live(&self, family_key: &FamilyKey) -> Option<(Arc<Family>, Option<ServerNameSource>)> {
         let cached = self.by_key.get(family_key)?;
         Some((cached.family.upgrade()?, cached.mesh_server_name.clone()))
@@ -249,8 +252,8 @@ impl Families {
         }
     }
 
-    /// Returns the TLS settings for a family, from the cache if possible. Returns `None` if the
-    /// family uses no TLS.
+    /// Returns the TLS settings with which the backends with `family_key` connect to their
+    /// instances, from the cache if possible. Returns `None` if they use no TLS.
     fn cached_tls(&mut self, family_key: &FamilyKey) -> Result<Option<FamilyTls>, BackendError> {
         let verifies = match family_key.security {
             Security::Tls { verifies } if !family_key.is_external => verifies,
@@ -286,7 +289,8 @@ impl FamilyKey {
         }
     }
 
-    /// Returns the family key for the backend `key` of a service in the catalog.
+    /// Works out how the backend `key` connects to the instances of its service in the catalog.
+    /// Backends with equal results share their settings and connection pools.
     fn of(key: &BackendKey, is_tcp: bool, balancer: &LoadBalancer) -> FamilyKey {
         let has_tls = match key.protocol {
             InstanceProtocol::Default => balancer.instance_tls,
@@ -328,8 +332,8 @@ impl FamilyKey {
         }
     }
 
-    /// Returns the settings of this key's family: those of the whole `balancer`, adjusted by the
-    /// connection options in this key.
+    /// Returns the settings for the backends that share this `FamilyKey`: those of the whole
+    /// `balancer`, adjusted by the connection options in `self`.
     fn settings(&self, balancer: &LoadBalancer) -> LoadBalancer {
         if self.is_external {
             return LoadBalancer {
@@ -366,8 +370,10 @@ impl FamilyKey {
 /// Returns the TLS server name from Fabio's tag option `host=NAME`, which sets both the `Host`
 /// header and the name that the instance must have in TLS.
 fn tagged_name(key: &BackendKey) -> Option<String> {
-    // Only routes from service tags (`Subset::Declared`) may have been written for Fabio. For a
-    // route from the configuration file, a fixed `Host` header has no effect on TLS.
+    // In the load balancer Fabio, a tag's `host=` option sets the TLS server name as well as the
+    // `Host` header. Routes from service tags (`Subset::Declared`) do the same, so that tags
+    // written for Fabio keep working. In a route from the configuration file, a fixed `Host` header
+    // has no effect on TLS.
     let (Subset::Declared(_), HostHeader::Fixed(fixed)) = (&key.subset, &key.host) else {
         return None;
     };

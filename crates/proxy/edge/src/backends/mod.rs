@@ -74,8 +74,9 @@ pub(crate) struct Backends {
 /// The services whose backends need a new list of instances.
 #[derive(Default)]
 struct StaleServices {
-    /// Has an entry for each stale service, with its backends that were just removed, if any. The
-    /// remaining backends inherit their per-instance state, such as counters and ejections.
+    /// Has an entry for each service whose backends need a new list of instances. The value lists
+    /// the service's backends that were just removed, if any. They are kept so that the remaining
+    /// backends can take over their state for each instance, such as counters and ejections.
     removed_by_service: SortedMap<String, Vec<Arc<Slot>>>,
 }
 
@@ -281,8 +282,8 @@ impl Backends {
             .collect_set()
     }
 
-    /// Gives the backends of the stale services their current instances. Also starts the catalog
-    /// queries that those backends need, and stops the unused ones.
+    /// Gives the backends their current instances, for each service that was marked as needing an
+    /// update. Also starts the catalog queries that those backends need, and stops the unused ones.
     pub fn fill(&mut self, table: &Table) {
         for (service, removed) in std::mem::take(&mut self.stale.removed_by_service) {
             self.update_queries(&service);
@@ -460,8 +461,8 @@ impl Backends {
 /// The family (the shared connection settings) and the port of a backend. Backends with equal keys
 /// share the state of each instance, such as its counters and whether it is ejected.
 ///
-/// The pointer is compared only within one `fill_service`, while the backends keep their families
-/// alive. `set_config` carries the state over to new families itself.
+/// A key must not outlive one call of `fill_service`. After that, its family may be freed, and a
+/// new family could get the same address.
 type SharingKey = (*const Family, Option<u16>);
 
 fn sharing_key(slot: &Slot, backend: &Backend) -> SharingKey {

@@ -226,8 +226,9 @@ impl Rows {
         key: &BackendKey,
         tagged: Option<TaggedInstances<'_>>,
     ) -> Selection {
-        // In the mesh, the tags and the addresses come from two catalog results. A departed node or
-        // a missing permission counts whichever of them reports it.
+        // For a route into the mesh, `self` is the catalog's list of sidecars, and `tagged` comes
+        // from its list of the service's own instances. Treat a node as departed if either list
+        // says so. Likewise, report a missing ACL permission if either list could not be read.
         let rows_with_tags = tagged.as_ref().map(|tagged| tagged.among);
         let rows = self.members_of(key, tagged);
         let departed_nodes = self

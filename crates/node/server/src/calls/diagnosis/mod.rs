@@ -30,9 +30,10 @@ use crate::Server;
 
 /// The longest time for which a round's facts are reused for further requests.
 const ROUND_AGE_MAX: Duration = Duration::from_millis(500);
-/// A round is reused for this many times as long as it took, even if the cluster changes meanwhile.
-/// So a small cluster's diagnosis shows a change almost at once, and a large cluster does not spend
-/// its CPU time on constant rounds.
+/// If gathering the facts about the cluster's health took a time T, the facts are reused for this
+/// many times T even if the catalog or the leader changes, up to `ROUND_AGE_MAX`. So a small
+/// cluster's diagnosis shows a change almost at once, and a large cluster does not spend its CPU
+/// time on gathering facts constantly.
 const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
@@ -70,7 +71,8 @@ pub(super) async fn answer(
         .map_err(|_| ClusterError::Stopping)
 }
 
-/// Returns the last round of facts if it is still fresh, and otherwise makes a new one.
+/// Returns the facts about the cluster's health that were last gathered, if they are still fresh.
+/// Otherwise gathers them anew.
 async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let mut memory = diagnosis_state(server).memory.lock().await;
     if let Some(round) = &memory.round
@@ -188,8 +190,9 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
     let basis = current_basis(server);
-    // A change of the cluster's mode expires a round at once. Changes of the catalog or the leader
-    // can be frequent, so they expire only a round that has reached a minimum age.
+    // The gathered facts expire at once if the cluster's mode changes, for example to standby.
+    // Changes of the catalog or the leader can be frequent, so they make the facts expire only
+    // after a minimum age.
     if age >= ROUND_AGE_MAX || round.basis.mode != basis.mode {
         return false;
     }
@@ -198,8 +201,8 @@ fn is_fresh(round: &Round, server: &Server) -> bool {
     is_too_soon_to_repeat || is_cluster_unchanged
 }
 
-/// Returns the current leader, catalog index and similar values. A round of facts is outdated
-/// once any of them changes.
+/// Returns the current leader, catalog index and similar values. Once any of them changes, the
+/// facts that were gathered earlier about the cluster's health are outdated.
 fn current_basis(server: &Server) -> Basis {
     let role = server.shared.role();
     let view = server.view();
