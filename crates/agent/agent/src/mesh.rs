@@ -191,7 +191,8 @@ async fn forward_updates(
     loop {
         let request = ProxyRequest {
             caller: token(),
-            // Lets the subscription notice when the service is registered with another token.
+            // `token` is a function that returns the sidecar's current ACL token. The subscription
+            // calls it periodically, and authorizes the proxy afresh if the token has changed.
             next_caller: Some(token.clone()),
             // After its first subscription, the proxy may be handling traffic.
             is_running: has_subscribed,

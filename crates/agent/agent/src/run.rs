@@ -266,7 +266,8 @@ async fn serve(
 /// Fails if a change of `serve_consul_agents` would isolate the agent. That setting changes the
 /// default `gossip_label`, and agents with different labels cannot talk to each other.
 fn check_gossip_label(config: &RuntimeConfig) -> Result<(), Failure> {
-    // On an agent that has replaced a Consul agent, the setting does not affect the label.
+    // An agent that has replaced a Consul agent has no default gossip label, whatever the value of
+    // `serve_consul_agents`. So changing that setting cannot isolate the agent.
     if tribune_takeover::has_taken_over(config) {
         return Ok(());
     }
@@ -363,8 +364,9 @@ struct Agent {
 }
 
 impl Agent {
-    /// Starts the parts of the agent that depend on the participant. The agent's own services come
-    /// first, because the API needs them. Most later parts reach the agent through that API.
+    /// Starts the parts of the agent that need `participant`, the running server or client agent.
+    /// The agent's own services come first, because the API needs them. Most later parts reach the
+    /// agent through that API.
     async fn open(
         &mut self,
         source: ConfigSource,
@@ -387,8 +389,8 @@ impl Agent {
         let cluster = participant.cluster();
         let access = parts.security.access.clone();
         cluster.set_limits(&cluster_limits(&config.limits));
-        // The link to other datacenters needs the participant, which was started from `parts`. So
-        // the link can be added to `parts` only now.
+        // The link to other datacenters needs the running server or client agent (`participant`),
+        // which was itself started from `parts`. So the link can be added to `parts` only now.
         let federation = participant.federation(&config, &parts);
         parts.membership.federation = Some(federation.clone());
 
@@ -497,11 +499,11 @@ impl Agent {
         })
     }
 
-    /// Stops the watches, the listeners and the participant, in that order. Waiting requests get an
-    /// answer. If `must_leave` is true, the agent first leaves its cluster.
+    /// Stops the watches, the listeners, and then the server or client agent (`participant`).
+    /// Waiting requests get an answer. If `must_leave` is true, the agent first leaves its cluster.
     ///
-    /// If `outcome` is a failure, it is returned after the listeners have closed, and the
-    /// participant is only dropped.
+    /// If `outcome` is a failure, it is returned after the listeners have closed, without waiting
+    /// for `participant` to write its data to disk.
     async fn shut_down(
         mut self,
         reloader: Reloader,

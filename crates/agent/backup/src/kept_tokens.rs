@@ -66,8 +66,8 @@ pub(crate) async fn keep(
         ..TokenUse::default()
     };
 
-    // A token is at risk if the backup lacks it or gives it fewer permissions, and the restore
-    // keeps it only if an agent uses it.
+    // Find the current tokens that the restore would remove or take permissions from, unless an
+    // agent reports that it uses them.
     let tokens_at_risk = at_risk(&current, restored, &usage);
     let mut unreported = Unreported::Agents(Vec::new());
     if !tokens_at_risk.is_empty() {

@@ -108,7 +108,8 @@ impl CheckedArchive {
         let mut report = contents.report;
         report.other_datacenter = origin.other_than(datacenter);
         if sorter.unusable_methods > 0 {
-            // Auth methods that nobody can log in with are still restored, so they count as taken.
+            // Tribune cannot use some auth methods for logins, such as those of the type `aws-iam`.
+            // They are restored anyway, so count them in `taken` with the other restored rows.
             let label = tribune_archive::UNUSABLE_AUTH_METHODS.to_owned();
             report.taken.insert(label, sorter.unusable_methods);
         }
@@ -218,8 +219,9 @@ impl CheckedArchive {
             let acl_rows = Box::new(io::Cursor::new(encode_acl_rows(&self.acl)));
             let total_bytes = send_parts(cluster, options, id, acl_offset, acl_rows).await?;
             if self.needs_standby {
-                // The cluster could leave standby right after this check. That is safe, because it
-                // then discards the uploaded rows, and the restore fails.
+                // This restore requires standby, the mode in which the cluster refuses ordinary
+                // writes. If the cluster leaves standby right after this check, it discards the
+                // backup data that was uploaded above, and the restore fails safely.
                 require_standby(cluster, caller).await?;
             }
             Ok(total_bytes)

@@ -91,9 +91,9 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         }
         let stored = server.view().backup_schedule();
         let interval_ms = whole_ms(config.interval);
-        // Only an explicit interval of "0s" deletes the stored schedule. Without a `backup` block,
-        // the interval is the default of one hour. That may be an oversight on this one server,
-        // which should then still warn about overdue backups while it leads.
+        // Only an explicit interval of "0s" deletes the cluster's stored backup schedule. A missing
+        // `backup` block does not, because it may have been forgotten on this one server. The
+        // server then needs the schedule in order to warn about overdue backups while it leads.
         let is_switched_off = interval_ms == 0;
         let has_schedule_to_delete = is_switched_off && is_leader_with_schedule(server);
         if !needs_timer(config, has_schedule_to_delete) {

@@ -186,7 +186,8 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
 /// TLS with each other, so this returns a warning if their handshake would fail.
 fn try_optional_rpc_tls(tls: &AgentTls, config: &RuntimeConfig) -> Option<String> {
     let is_server = config.role.server;
-    // Certificates that cannot be loaded are no mistake, because they may be meant only for HTTPS.
+    // Ignore an error in loading the certificate files. TLS between agents is optional here, and
+    // the operator may have configured the files only for HTTPS.
     let fault = match tls.load_port_tls(config) {
         Ok(port) if is_server => trial(&port, is_server),
         _ => None,
@@ -208,7 +209,8 @@ fn try_required_rpc_tls(tls: &AgentTls, config: &RuntimeConfig) -> Result<Option
         fault = port.own_fault();
     }
     // A faulty certificate is an error only on a server that must talk to other servers. A client
-    // agent gets a warning, because its servers may trust other CAs than the simulation assumed.
+    // agent gets a warning, because the test above uses the agent's own CAs, and its servers may
+    // trust different ones.
     match fault {
         Some(fault) if is_server && has_peers(config) => Err(fault.into()),
         warning => Ok(warning),
@@ -218,7 +220,8 @@ fn try_required_rpc_tls(tls: &AgentTls, config: &RuntimeConfig) -> Result<Option
 /// True if a server with this configuration must connect to other agents.
 fn has_peers(config: &RuntimeConfig) -> bool {
     let bootstraps_alone = config.role.bootstrap || config.role.bootstrap_expect == 1;
-    // One entry in `retry_join` could be the server's own address, so it takes two to be sure.
+    // A server that bootstraps alone still has peers if `retry_join` names another agent. A single
+    // entry could be the server's own address, so require at least two.
     let joins_others = config.join.agents.len() > 1;
     !bootstraps_alone || joins_others
 }

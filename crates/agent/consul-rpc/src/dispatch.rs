@@ -31,9 +31,10 @@ use crate::{Context, Peer};
 
 /// The only RPC method that an agent may call while it has no TLS certificate yet.
 const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
-/// How long the server holds back a call in the hope that the cluster's standby ends. After that
-/// the call fails, and the agent tries another server. The time is short because a Consul agent
-/// retries a call for only 7 seconds, and may have to try all of its servers in that time.
+/// How long the server holds back a call while the cluster is in standby (refusing writes), in the
+/// hope that the standby ends. After that the call fails, and the agent tries another server. The
+/// time is short because a Consul agent retries a call for only 7 seconds, and may have to try all
+/// of its servers in that time.
 const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
 /// The pause before retrying a write that was refused because the cluster is in standby.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

@@ -93,7 +93,8 @@ struct Verdicts<'a> {
     policies: &'a [NamedRules],
     /// Decides the access for a name that has an exact rule, such as `web`.
     by_all_rules: Authorizer,
-    /// Ignores the token's exact-name rules. Decides the access for other prefixes, such as `weba`.
+    /// Decides the access for a prefix that is not the name in an exact rule. It uses only the
+    /// token's prefix rules, so that an exact rule for `web` does not affect `weba`.
     by_prefixes: Authorizer,
 }
 
@@ -138,8 +139,9 @@ impl<'a> Verdicts<'a> {
 
         let mut rules = Vec::with_capacity(prefixes.len());
         for prefix in prefixes {
-            // The longest matching prefix wins. An exact name such as `web` has all its one-byte
-            // extensions in `prefixes`, so its prefix rule applies only to `web` itself.
+            // Legacy ACLs have only prefix rules, so a rule for exactly `web` becomes a rule for
+            // the prefix `web`. For longer names, the rules for `weba`, `webb` and so on override
+            // it, because the longest matching prefix wins. Those rules must ignore the exact rule.
             let authorizer = if exact_names.contains(prefix.as_slice()) {
                 &self.by_all_rules
             } else {

@@ -351,8 +351,9 @@ impl Responder {
             _ => or_anonymous(&caller, ask).await,
         };
         match outcome {
-            // Servers reply to DNS with `ExecutedForWatch` too, because it lists the datacenters
-            // that the query tried. One that did not respond has no Raft index.
+            // This result lists the datacenters that the prepared query tried. A datacenter that
+            // did not respond has no Raft index in the list. It may have instances, so an empty
+            // result then counts as a failure.
             Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
                 let has_unanswered_target = dependencies
                     .targets

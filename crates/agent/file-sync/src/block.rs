@@ -107,7 +107,8 @@ impl Block {
             let wait_max = self.updater.retry_after().unwrap_or(COMPARE_INTERVAL);
             let _ = timeout(wait_max, self.inputs.changed()).await;
         } else if self.updater.owes_reload() {
-            // Before the first update, a reload is owed only if an earlier process was interrupted.
+            // An earlier process was interrupted while it updated the files, before the user's
+            // reload command had succeeded. Clean up after that process before the first update.
             self.recover().await;
         }
         let before = self.status().clone();
@@ -267,8 +268,9 @@ impl Block {
         let outcome = result.as_ref().copied().map_err(ToString::to_string);
         let next_step = self.updater.next(step, outcome);
         match result {
-            // The updater has marked this version of the KV keys as failed, but the keys did not
-            // cause this temporary error. Overwrite the status, so that it shows only the error.
+            // `updater.next` has recorded in the node's sync status that this version of the KV
+            // keys cannot be applied. But the error is temporary, and the keys did not cause it. So
+            // record the error again, without blaming a version.
             Err(error) if error.is_transient => self.fail(None, error),
             Err(error) => self.last_error = error,
             Ok(_) => self.last_error = UpdateError::default(),
@@ -299,7 +301,8 @@ impl Staged {
     /// stores the differences in `self.changes`. If a check command is configured, also writes a
     /// temporary copy of the new files for it to validate.
     ///
-    /// If only the ledger differs, it is written at once, and `self.changes` stays `None`.
+    /// A hidden file, the ledger, records which keys were synced. If only the ledger differs, it is
+    /// written at once, and `self.changes` stays `None`.
     fn prepare(
         &mut self,
         settings: &SyncSettings,
@@ -335,8 +338,8 @@ impl Staged {
             return self.prepare(settings, desired);
         }
         if !changes_synced_files {
-            // Only the ledger changes, so write it without running the user's check and reload
-            // commands.
+            // Only the hidden file that records the synced keys changes, so write it without
+            // running the user's check and reload commands.
             return Ok(folder.apply(&changes)?);
         }
         if !settings.check.is_empty() {

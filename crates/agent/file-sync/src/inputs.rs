@@ -86,10 +86,11 @@ pub struct ReadError {
 }
 
 impl ReadError {
-    /// Returns the version of the KV keys to report in [`tribune_api::push::SyncStatus::failed`].
+    /// Returns the value for [`tribune_api::push::SyncStatus::failed`], the field in which a node
+    /// reports which version of the KV keys it could not apply.
     ///
-    /// A temporary error yields `None`, because a retry may still succeed. A refused read would
-    /// fail with every version, which is reported as the special version with index 0.
+    /// A temporary error yields `None`, because a retry may still succeed. A refused read yields
+    /// the special version with index 0, which means that the node cannot apply any version.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -350,11 +351,12 @@ impl Reader {
             keys: pairs,
         } = node_keys;
 
-        // A key from a restored backup shows that the backup covered this KV prefix. A key that is
-        // missing after the restore then normally counts as deleted on purpose, and not as lost.
+        // Find out whether any of these keys came from a restored backup. If so, the backup covered
+        // this KV prefix. File sync needs to know that in order to tell a deleted key, whose file
+        // it removes, from a key that was lost in the restore, whose file it keeps.
         //
-        // `start_index` is the index of the cluster's last restore. The range is empty if there was
-        // none (`start_index` is 1), or if the agent is too old to report that index.
+        // `start_index` is the index of the cluster's last restore, or 1 if there was none. If the
+        // agent is too old to report that index, no key counts as restored.
         let restore_index = origin.as_ref().map_or(0, |origin| origin.start_index);
         let indexes_before_restore = 1..restore_index;
         let has_restored_key = pairs

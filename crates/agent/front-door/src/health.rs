@@ -72,8 +72,9 @@ impl HealthInspector {
             }
         }
 
-        // Without its mesh certificates, the load balancer refuses requests, which is a failure. If
-        // only their renewal has failed, it still uses the old ones, which is a delay.
+        // Without its mesh certificates, the load balancer refuses requests, which belongs in
+        // `failures`. If only their renewal has failed, it keeps working with the old ones. That
+        // belongs in `delays`, the list of problems that only leave its data outdated.
         let identity = self.identity.borrow().clone();
         let lacks_identity = identity
             .as_ref()

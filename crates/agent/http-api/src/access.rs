@@ -324,8 +324,8 @@ fn decide(
         {
             Err(permissions.denial(first.need(access, "")))
         }
-        // The path has no name, the token may have the access, or the route needs at most a valid
-        // token, which `check` has verified. The handler or a server makes any further check.
+        // The remaining cases give this agent no reason to refuse the request yet. `check` has
+        // already verified the token, and the handler or a server makes any further check.
         Permission::OfPath(..)
         | Permission::Named(..)
         | Permission::Rows(_)

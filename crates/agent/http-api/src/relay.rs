@@ -190,7 +190,7 @@ pub fn own_route(request: &RelayedRequest) -> String {
         (NodeWork::Drain { enable: true }, _) => "/v1/agent/check/register".to_owned(),
         (NodeWork::Drain { enable: false }, _) => "/v1/agent/check/deregister/".to_owned(),
         (NodeWork::Deregister, id) => format!("/v1/agent/service/deregister/{id}"),
-        // That route also shows the recent runs of health checks.
+        // `/v1/agent/why/service/` is the route that shows the recent runs of health checks.
         (NodeWork::Runs, _) => "/v1/agent/why/service/".to_owned(),
         (NodeWork::LoadBalancers, WHOLE_NODE) => "/v1/agent/load-balancers".to_owned(),
         (NodeWork::LoadBalancers, _) => "/v1/agent/xds".to_owned(),

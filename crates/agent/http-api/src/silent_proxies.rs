@@ -22,11 +22,12 @@ use tribune_state::catalog::{CheckRow, CheckStatus, Instance, SERF_HEALTH};
 
 use crate::Api;
 
-/// The shortest time between two updates of the gossip tag that lists silent proxies, so that a
-/// burst of changes causes only one message.
+/// The shortest time between two updates of the gossip tag that lists the mesh proxies that report
+/// no traffic statistics. A burst of changes then causes only one message.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
-/// The most proxies that the gossip tag lists, because all tags of an agent share 512 bytes. If
-/// more are silent, all of the agent's proxies count as silent.
+/// An agent uses a gossip tag to list its mesh proxies that report no traffic statistics. The list
+/// is limited to this many, because all tags of an agent share 512 bytes. If there are more, the
+/// tag says that none of the agent's proxies report.
 const LISTED_PROXIES_MAX: usize = 12;
 
 /// The running mesh proxies of one agent from which that agent gets no traffic statistics. Only
@@ -164,13 +165,14 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     }
 }
 
-/// The silent proxies that the agents of one datacenter have announced, by the agent's node name in
-/// lower case.
+/// For each agent of one datacenter, the mesh proxies that report no traffic statistics, as the
+/// agent has announced by gossip. The key is the agent's node name in lower case.
 pub struct Announcements(HashMap<String, (NodeId, SilentProxies)>);
 
 impl Announcements {
-    /// Reads each agent's silent proxies from its gossip tag. The result is empty for a request to
-    /// another datacenter, whose agents are not in this agent's gossip pool.
+    /// Reads from each agent's gossip tag which of its proxies report no traffic statistics. The
+    /// result is empty for a request to another datacenter, whose agents are not in this agent's
+    /// gossip pool.
     pub fn read(api: &Api) -> Announcements {
         let mut by_node = HashMap::new();
         for member in api.membership.agents() {

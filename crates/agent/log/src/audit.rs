@@ -24,8 +24,9 @@ use super::file::{ClockReading, LogFile, Rotation};
 
 /// The limit on the total size of the lines that are queued for one file.
 const AUDIT_BYTES_MAX: usize = 16 << 20;
-/// New requests that need auditing are refused while more than this many bytes are queued for an
-/// enforced audit log file. The rest of the queue is kept for requests that are already running.
+/// With `delivery_guarantee = "enforced"`, new requests that need auditing are refused while more
+/// than this many bytes are queued for the audit log file. The rest of the queue is kept for
+/// requests that are already running.
 const BACKLOG_BYTES_MAX: usize = AUDIT_BYTES_MAX / 4;
 /// The disk space that is reserved beyond the end of the file, enough for thousands of lines.
 const RESERVED_BYTES: u64 = 1 << 20;

@@ -26,12 +26,16 @@ pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// size of tags is limited. The server's log still mentions every refused agent.
 pub(crate) const NAMES_MAX: usize = 32;
 /// The maximum number of Consul agents for which a server remembers a valid certificate. It equals
-/// the number of connections that a server accepts. Beyond this limit, other servers may keep
-/// reporting a repaired agent until `AGENT_SHOWN_FOR` has passed.
+/// the number of connections that a server accepts.
+///
+/// The server uses these records to tell other servers that an agent's certificate works again.
+/// Without a record, they may list the agent as lacking a valid certificate until `AGENT_SHOWN_FOR`
+/// has passed.
 const PROOFS_MAX: usize = 8192;
 
-/// Proof that a Consul agent's certificate works, which ends the reports that it lacks a valid one.
-/// The variants are ordered from weaker to stronger.
+/// Proof that a Consul agent's certificate works, so that servers can stop showing operators that
+/// the agent lacks a valid one. The variants are ordered from weaker to stronger, and a stronger
+/// proof is accepted wherever a weaker one is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Proof {
     /// The agent has connected with a valid certificate.
@@ -60,8 +64,8 @@ pub(crate) struct CertificateRefusals {
     /// The latest proof that each Consul agent's certificate works. The key is the agent's address,
     /// because looking up its name in the gossip pool for every connection would take too long.
     proofs: HashMap<IpAddr, StoredProof>,
-    /// The agents whose working certificate this server announced in the last `update`, to correct
-    /// the reports of other servers.
+    /// The agents whose certificate this server announced as working in the last `update`. It
+    /// announces that while another server still lists the agent as lacking a valid certificate.
     announced: HashSet<IpAddr>,
 }
 
@@ -119,8 +123,9 @@ impl CertificateRefusals {
         }
     }
 
-    /// Drops outdated refusals and proofs, and computes this server's two gossip tags about the
-    /// certificates of Consul's agents. `own_name` is this server's name.
+    /// Computes this server's two gossip tags that say which of Consul's agents lack a valid
+    /// certificate, and which have one again. First drops the outdated records of refused and
+    /// accepted certificates. `own_name` is this server's name.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
         self.proofs.retain(|_, stored| is_recent(stored.at, now));
         self.drop_settled_refusals(members, own_name, now);
@@ -171,8 +176,9 @@ impl CertificateRefusals {
                 announced.insert(address);
             }
         }
-        // Discard the proofs that were announced last time, but are no longer needed. If the
-        // agent's certificate broke again, an old proof would contradict a true report.
+        // Once no other server lists an agent as lacking a valid certificate, forget the proof that
+        // its certificate works. If the certificate broke again, this server would otherwise use
+        // the old proof to tell the other servers that it still works.
         for address in self.announced.difference(&announced) {
             self.proofs.remove(address);
         }

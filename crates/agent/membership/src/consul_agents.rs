@@ -50,8 +50,9 @@ const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// The time that is allowed for a gossip message to reach the whole pool.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
-/// How many times this server tells the gossip pool that a Consul server has returned. The message
-/// has no effect on a member that has not yet noticed that server's restart, so it is repeated.
+/// How many times this server tells the gossip pool that a restarted Consul server has rejoined, so
+/// that members stop marking that server as having left. The message has no effect on a member that
+/// has not yet noticed the restart, so it is repeated.
 const CONFIRMATIONS: usize = 3;
 /// How long after startup this server waits before it looks for Consul servers in its gossip pool.
 /// The agents in `retry_join` are assumed to answer within this time, if they are running.
@@ -202,9 +203,10 @@ impl Situation {
         self.other_servers.is_undecided(self.candidate.mode)
     }
 
-    /// Whether this server answers the calls that reach it from Consul's agents. They may call it
-    /// without an offer, if it has taken over the address of a Consul server. They are refused
-    /// while a migration may be ahead, or they could read an empty catalog and KV store.
+    /// Whether this server answers the calls that reach it from Consul's agents. If it has taken
+    /// over the address of a Consul server, they may call it before it announces itself as a
+    /// server. It refuses them while its cluster may still have to receive Consul's data, because
+    /// they could otherwise read an empty catalog and KV store.
     fn answers_calls(&self) -> bool {
         self.policy().answers_consul_agents() && !self.asks_for_standby && !self.is_undecided()
     }
@@ -222,9 +224,12 @@ impl Situation {
         self.candidate.offers_itself(&self.census)
     }
 
-    /// Whether this server must fetch a member list before it offers itself to Consul's agents.
-    /// While the cluster has no mode, that list is the only evidence of Consul's servers. Once it
-    /// has one, a list that was complete at some point is enough.
+    /// Whether this server must fetch a fresh gossip member list before it invites Consul's agents
+    /// to use it.
+    ///
+    /// Until the leader has stored whether the cluster serves or waits for a migration (its mode),
+    /// only the member list can show that Consul's servers hold the real data. Afterwards the
+    /// stored mode tells, so a list that was complete at some point is enough.
     fn needs_fresh_list(&self) -> bool {
         self.candidate.mode.is_none() || !self.is_list_complete
     }
@@ -289,9 +294,10 @@ async fn follow_pool(
         let is_settled = policy.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         send_if_changed(&pool.is_settled, is_settled);
 
-        // Withdrawing the offer to Consul's agents is safe. Making it may need a fresh member list
-        // first: with an overlooked Consul server, the agents would use two clusters at once. If
-        // there is no member to ask, the offer waits for the next iteration.
+        // The tag `role=consul` invites Consul's agents to use this server. Removing the tag is
+        // safe, but setting it may need a fresh member list first: with an overlooked Consul
+        // server, the agents would use two clusters at once. If there is no member to ask for the
+        // list, try again in the next iteration.
         let should_offer = situation.should_offer(pool, is_offered);
         if should_offer != is_offered {
             let must_fetch_list = should_offer && situation.needs_fresh_list() && !has_fresh_list;
@@ -358,8 +364,8 @@ async fn note_other_servers(
     // `preferred` names the servers of a Tribune cluster to which this one yields.
     let sees_others = others.lists_consul_server || !others.preferred.is_empty();
     let needs_tag = match mode {
-        // The leader answers the gossip tag `MET_SERVERS` by setting the cluster's mode, so the tag
-        // can now be removed.
+        // The gossip tag `MET_SERVERS` asks the leader to make a new cluster reject writes. The
+        // leader has stored its decision in `mode`, so the tag can be removed.
         Some(_) => false,
         None if is_new_cluster && sees_others => true,
         None => return Ok(()),
@@ -367,23 +373,24 @@ async fn note_other_servers(
     if has_own_tag(pool, MET_SERVERS) == needs_tag {
         return Ok(());
     }
-    // Create no marker file if the other servers are all Tribune's. An operator may restart this
-    // server to add it to their cluster, and the restored tag would then wrongly tell that cluster
-    // to reject writes.
+    // The file `MET_CONSUL` makes this server set the gossip tag `MET_SERVERS` again after a
+    // restart. Do not create the file if the other servers are all Tribune's. An operator may
+    // restart this server to add it to their cluster, and the tag would then wrongly tell that
+    // cluster to reject writes.
     let has_met_consul = needs_tag && others.lists_consul_server;
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
     pool.set_tags([(MET_SERVERS, needs_tag.then_some("1"))])
         .await
 }
 
-/// Removes the two gossip tags that ask the leader for standby: `ASKS_FOR_STANDBY`, which comes
-/// from this server's configuration, and `MET_SERVERS`, which says that it has seen another
-/// cluster. Waits first until the cluster has an id and the leader has had time to see the tags.
-/// Call this only after the server has caught up with the leader.
+/// Removes the two gossip tags that ask the leader to make a new cluster reject writes:
+/// `ASKS_FOR_STANDBY`, which comes from this server's configuration, and `MET_SERVERS`, which says
+/// that it has seen another cluster. Waits first until the cluster has an id and the leader has had
+/// time to see the tags. Call this only after the server has caught up with the leader.
 ///
-/// The tags normally keep the servers from offering themselves to Consul's agents. The leader of a
-/// cluster that already holds user data ignores them, so without this removal its servers might
-/// never offer themselves.
+/// A server with these tags normally waits for the leader's decision before it serves Consul's
+/// agents. If the cluster already holds user data, the leader ignores the tags and stores no
+/// decision. Without this removal, the server might then wait forever.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
     let mut cluster = server.watch_cluster();
     cluster
@@ -443,8 +450,8 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
             _ = joins() => return,
             _ = settled.wait_for(|is_settled| *is_settled) => {}
         }
-        // The `retry_join` attempts were cancelled because all other servers are alive, so count
-        // that as an answer. Otherwise the agent could exit with an error after `retry_max`
+        // The `retry_join` attempts were cancelled because all other servers are alive, so record
+        // the join as successful. Otherwise the agent could exit with an error after `retry_max`
         // intervals.
         pool.has_answer.send_replace(true);
     }
@@ -586,8 +593,8 @@ pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
 /// Explains why this agent finds no server, if the only other servers in its pool are Consul's.
 pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<String> {
     let own_tags = &members.get(own_name)?.tags;
-    // A Tribune agent sets the tag `TRIBUNE_ROLE` only in a gossip pool without a label. Consul's
-    // servers cannot join any other pool.
+    // Return early if the gossip pool has a label, because Consul's servers cannot join such a
+    // pool. A Tribune agent sets the tag `TRIBUNE_ROLE` only in a pool without a label.
     own_tags.get(TRIBUNE_ROLE)?;
     let datacenter = own_tags.get("dc")?;
     if agents::has_server(members, datacenter, own_name) {

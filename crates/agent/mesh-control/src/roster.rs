@@ -157,8 +157,9 @@ impl SharedRoster {
     /// acknowledging a configuration can appear during the sleep, so `await_next_round` watches
     /// them.
     fn longest_pause_after(&self, last_round_s: u64) -> Duration {
-        // The port reservation of a disconnected proxy and the fault for a refused token expire
-        // soon, and only a round of the background task clears them.
+        // Two things expire soon: the port reservation of a disconnected proxy, and the error that
+        // is shown for a proxy whose token was refused. Only `run_rounds` clears them, so it must
+        // wake up sooner while there are any.
         let is_timeout_pending = !self.lock().is_settled(last_round_s);
         let pause = if is_timeout_pending {
             SHORT_PAUSE

@@ -327,9 +327,9 @@ enum TokenCheck {
     /// service. The agent closes the connection, so that the proxy is authorized afresh.
     Reconnect,
     /// The ACL token or the proxy's service has changed, and the token lacks `service:write` or
-    /// cannot be checked. A new connection would be refused, so the agent normally keeps this one.
-    /// It withdraws the old token, which makes the updater treat that token as revoked, and send
-    /// only the intentions that the proxy needs for its current traffic.
+    /// cannot be checked. The agent does not close the connection, because the proxy could not
+    /// reconnect and would miss changes of intentions. Instead, it treats the old token as revoked,
+    /// and sends only the intentions that the proxy needs for its current traffic.
     Withdraw,
 }
 
@@ -516,7 +516,9 @@ impl Driver {
                 () = sleep_until_s(self.updater.deadline_s()) => Input::Wake,
                 _ = token_checks.tick(), if uses_assigned_token => {
                     match self.check_token().await {
-                        // This lifts an earlier withdrawal, if the old token has been put back.
+                        // An earlier check may have found a different token, and marked the proxy's
+                        // token as revoked. Clear that mark, since the original token applies
+                        // again.
                         TokenCheck::Unchanged => Input::TokenWithdrawn(false),
                         TokenCheck::Withdraw => Input::TokenWithdrawn(true),
                         TokenCheck::Reconnect => return,

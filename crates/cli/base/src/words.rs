@@ -49,9 +49,9 @@ pub enum HarmlessWords {
     /// The command ignores unexpected positional arguments, except the verbs in `ACTION_WORDS`. For
     /// example, `operator certificates renew` fails.
     AllButActions,
-    /// Like `AllButActions`, but no positional argument is harmless if one of the listed flags is
-    /// given. For example, a user may type `maint -enable web` and mean `-service=web`. Ignoring
-    /// `web` would put the whole node into maintenance.
+    /// Like `AllButActions`, but if one of the listed flags is given, the command refuses every
+    /// positional argument. For example, a user may type `maint -enable web` and mean
+    /// `-service=web`. Ignoring `web` would put the whole node into maintenance.
     NoneWithFlags(&'static [&'static str]),
     /// The command ignores only the listed positional arguments.
     Only(&'static [&'static str]),

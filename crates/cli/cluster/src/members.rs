@@ -57,7 +57,8 @@ const STATUS_LEFT: i64 = 3;
 const TRIBUNE_BUILD_SUFFIX: &str = ":tribune";
 const PARTITION_TAG: &str = "ap";
 const SEGMENT_TAG: &str = "segment";
-/// The prefix of the error message for a request whose failure the command ignores.
+/// `Console::wait` requires a prefix for its error message. This placeholder is for calls whose
+/// error is discarded and never printed.
 const UNSHOWN_ERROR_PREFIX: &str = "";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

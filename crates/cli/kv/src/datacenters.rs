@@ -251,8 +251,9 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
     for KeyInBoth { copied, original } in by_key.into_values() {
-        // If the source has the key, only a lock in the source counts. Otherwise, locking the
-        // replicated key would hide that its value is outdated.
+        // Locked keys are skipped, because locks are not replicated. If the source datacenter has
+        // the key, skip it only if it is locked there. A replicated key must still be compared if
+        // someone has locked only the copy, since its value may be outdated.
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

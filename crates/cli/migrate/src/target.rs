@@ -64,8 +64,9 @@ impl Tribune {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
-        // Tribune offers its servers without the operator's help, so the shorter of the two
-        // defaults for `-timeout` applies.
+        // The default of `-timeout` is longer for steps that the operator carries out by hand.
+        // Tribune's servers announce themselves to Consul's agents automatically, so the wait for
+        // that uses the normal default.
         let is_manual = false;
         let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;

@@ -185,8 +185,9 @@ impl Lock {
         let any_index = 1;
         let blocking_query = Kv(&self.transport).get(&self.key).after(any_index).call;
         if !exact::is_clean(&blocking_query.path) {
-            // Such a key is read through `/v1/txn`, which has no blocking queries. So this
-            // conversion fails, and its error explains the problem.
+            // The agent would normalise this path, so the key can be read only through `/v1/txn`. A
+            // transaction cannot be a blocking query, so this conversion fails. Call it anyway,
+            // because its error explains the problem to the user.
             exact::transaction(&blocking_query)?;
         }
         Ok(())

@@ -119,9 +119,10 @@ impl LockSession {
             let _ = watch_until_lost(lock, id).await;
         });
 
-        // After a loss, the session may still hold the key, and the program may still be working.
-        // If the program drops this `LockSession` in time, this task is cancelled, and `drop`
-        // releases the key instead.
+        // When the lock counts as lost, the program may still be working, and the session may still
+        // hold the key. So give the program `STOP_TIME` to stop, and then destroy the session. If
+        // the program drops this `LockSession` before then, `drop` cancels this task and releases
+        // the key.
         let lock = self.lock.clone();
         let id = self.id().to_owned();
         self.alive.after_loss(async move {

@@ -114,8 +114,9 @@ struct UsableCas {
 }
 
 impl UsableCas {
-    /// Checks the intermediates in `others` and the `roots` against `leaf`, and keeps those that
-    /// allow it. The copies of the intermediates are recorded in `copies`.
+    /// Keeps the intermediates in `others` and the `roots` whose restrictions, such as name
+    /// constraints, permit `leaf`. Each intermediate is copied without the fields that webpki would
+    /// reject, and the copy is recorded in `copies`.
     fn select<'a>(
         leaf: &Fields<'_>,
         others: &'a [CertificateDer<'_>],
@@ -154,7 +155,9 @@ impl UsableCas {
     }
 }
 
-/// Has webpki verify the chain of copies, with each signature checked over the original bytes.
+/// Has webpki verify the certificate chain. webpki is given copies of the certificates without the
+/// fields that it would reject. The signatures are valid only for the originals, so they are
+/// checked over the original bytes.
 fn verify_with_webpki(
     leaf: &ParsedCertificate<'_>,
     cas: &UsableCas,
@@ -193,7 +196,8 @@ fn is_issuer(name: &[u8], leaf: &Fields<'_>, others: &[CertificateDer<'_>]) -> b
 }
 
 /// Checks that an intermediate CA's extended key usages allow `role`, and that its name constraints
-/// allow `leaf`. Returns the copy of its certificate for webpki.
+/// allow `leaf`. Returns a copy of its certificate without the fields that webpki might wrongly
+/// reject.
 fn copy_intermediate<'a>(
     certificate: &'a [u8],
     leaf: &Fields<'_>,

@@ -163,7 +163,8 @@ impl Streams {
         let program = node.program.clone();
         let subscription = ProxyRequest {
             caller: caller.clone(),
-            // Reads the token that the client would get if it reconnected.
+            // A client that sends no ACL token uses the agent's default token. This function lets
+            // the subscription notice when the default token is replaced.
             next_caller: uses_default.then(|| proxy::default_token(&api)),
             // A proxy that resumes an earlier stream is already serving traffic, so the agent may
             // let it reconnect even if it has been deregistered in the meantime.
@@ -277,8 +278,9 @@ impl Stream<'_> {
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
-                    // The subject stops a mesh proxy's updates once it has verified the new default
-                    // token. So after a replacement, any error is taken as the cue to reconnect.
+                    // When the agent's default token is replaced, a mesh proxy's updates end with
+                    // an error once the new token has been verified. So treat an error at this
+                    // point as the cue to make the proxy reconnect.
                     Err(_) if self.is_token_replaced => return Err(token_replaced()),
                     changed => changed?,
                 },

@@ -119,9 +119,12 @@ impl ConfigRecord {
     /// that an export from Tribune has added.
     fn operator_settings(&self, active_root: &RootRecord) -> RawConfig {
         let mut settings = self.config.clone();
-        // In an archive that comes directly from Tribune, the additions are listed by name.
+        // An export from Tribune adds the root's key and certificate to the CA settings, and lists
+        // them in `added_by_tribune`. Remove them, because the operator did not set them.
         settings.retain(|name, _| !self.added_by_tribune.contains(name));
-        // In one that Consul has saved again, only the marker among the settings is left.
+        // If Consul has restored the exported archive and saved a new one, `added_by_tribune` is
+        // lost. The setting `EXPORTED_ROOT` survives, and names the root whose key and certificate
+        // the export added.
         let exported_root = settings.shift_remove(EXPORTED_ROOT);
         if exported_root.is_some_and(|id| id == active_root.id) {
             settings.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
@@ -407,8 +410,9 @@ fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
 
 /// Builds Consul's CA settings from the operator's, plus the key and certificate of `root`.
 fn config_record(configured: RawConfig, root: &CaRoot, cluster_id: String) -> ConfigRecord {
-    // An operator's key counts as their setting only together with their own root certificate.
-    // Without that certificate, both settings are marked as added.
+    // The export writes the settings `PrivateKey` and `RootCert`. List those that did not come from
+    // the operator, so that an import can remove them again. An operator's `PrivateKey` is listed
+    // too, unless the operator has also set `RootCert`.
     let has_root_cert = is_set(&configured, "RootCert");
     let is_from_operator = |name: &str| is_set(&configured, name) && has_root_cert;
     let added_by_tribune = ROOT_SETTINGS

@@ -75,8 +75,8 @@ pub fn convert(
 ) -> io::Result<Vec<String>> {
     input.rewind()?;
     if meta.version <= VERSION {
-        // `VERSION` is the number of Consul's format, and Tribune's is higher. So this archive
-        // needs no conversion.
+        // The archive is already in Consul's format, so copy it unchanged. Tribune's own archives
+        // have a higher version number.
         io::copy(input, out)?;
         return Ok(Vec::new());
     }
@@ -200,8 +200,12 @@ fn write_records(
 struct Tombstones(Vec<Vec<u8>>);
 
 impl Tombstones {
-    /// Gives `key` a tombstone, unless there are `KEYS_WITH_TOMBSTONE_MAX` already and its
-    /// directory has one. Keys must arrive in sorted order.
+    /// Adds a tombstone for `key`, so that the index of a key listing that includes `key` does not
+    /// go backwards after a restore into Consul.
+    ///
+    /// Once there are `KEYS_WITH_TOMBSTONE_MAX` tombstones, `key` is skipped if another key below
+    /// its directory has one, which is enough for a listing of that directory. Keys must arrive in
+    /// sorted order.
     fn cover(&mut self, key: &[u8]) {
         let directory_bytes = key
             .iter()

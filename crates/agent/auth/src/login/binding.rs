@@ -106,8 +106,9 @@ impl Claims {
 
     /// Returns true if these claims match a binding rule's selector, such as `value.team == "ops"`.
     ///
-    /// A selector that refers to an unknown claim does not match. An absent claim reads as empty,
-    /// because an undefined one would wrongly satisfy a test such as `value.team != ""`.
+    /// The selector does not match if it refers to a claim that the user may have, but that the
+    /// identity provider has not sent. Any other missing claim that the auth method maps is treated
+    /// as empty. Otherwise it would wrongly satisfy a test such as `value.team != ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {

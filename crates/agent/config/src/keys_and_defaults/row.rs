@@ -168,8 +168,8 @@ impl Row {
         self.used()
     }
 
-    /// Marks a key whose value is stored in a struct field only to be displayed, so that the agent
-    /// still warns if it is set.
+    /// Marks a key as having no effect, although its value is stored in a struct field for display.
+    /// The agent warns that the key has no effect if it is set.
     pub(super) const fn no_effect(self) -> Row {
         Row {
             used: false,

@@ -136,8 +136,9 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
             advertised::closed_port_warnings(&network, settings.get("server"), &reader.addresses);
         reader.findings.warnings.extend(warnings);
     }
-    // The default address that stands in for a template without result could cause a false conflict
-    // between listeners.
+    // If a template in an address setting has matched none of this machine's addresses, the setting
+    // has fallen back to its default. Two listeners could then wrongly appear to share an address,
+    // so skip the check.
     if !reader.has_empty_template {
         refuse_shared_addresses(&network, settings.get("server"), findings);
     }

@@ -77,8 +77,9 @@ pub struct Finder<'a> {
     /// their limit. Instances with the same record share a position.
     record_positions: Vec<usize>,
     /// What the lookup has learned besides the records. `has_failed` is set when data that the
-    /// reply needs could not be fetched. The failure of an alias is forgiven if another alias is
-    /// tried next, or if the alias is only the target of an SRV record.
+    /// reply needs could not be fetched. A failure to resolve a CNAME target does not count if
+    /// another target is tried next. Nor does a failure to resolve the target of an SRV record,
+    /// which the client can look up itself.
     findings: Findings,
 }
 

@@ -131,8 +131,9 @@ pub struct Changes {
     /// Maps each new path to an existing path that the file system treats as the same name, such as
     /// `db` to `DB`. The existing path must be deleted first, or the file would keep its old name.
     respelled: BTreeMap<String, String>,
-    /// True if `Folder::compare` must be called again with the directory locked, because a file
-    /// name exists on disk in another spelling. The other fields are then still empty.
+    /// True if `Folder::compare` must be called again with the directory locked. The other fields
+    /// are then still empty. This happens if a name exists on disk in another spelling, such as
+    /// `DB` for `db`. Sorting that out means creating test files, which requires the lock.
     needs_lock: bool,
 }
 

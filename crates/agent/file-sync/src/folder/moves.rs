@@ -26,7 +26,8 @@ use super::{Changes, Folder, FolderError, Permissions, RESERVED};
 const SINGLE_SYNCS_MAX: usize = 64;
 /// The path of the synced directory itself. All other paths are relative to it.
 const ROOT: &str = "";
-/// The file name of the list of moves, before the first move and after the last.
+/// The name of the hidden file that lists the renames of an update. While the renames are under
+/// way, the file is called `INTENT` instead, so that a crash leaves a sign to roll back.
 const PLAN: &str = "plan";
 /// The file name of the list of moves, while old and new files may be mixed.
 const INTENT: &str = "intent";
@@ -59,8 +60,9 @@ impl<'a> Moves<'a> {
             changes.respelled.values().map(String::as_str).collect();
         let mut moves = SortedSet::new();
         for path in &changes.deleted {
-            // A path needs no move of its own if it is, or lies below, an old spelling. Nor if a
-            // new file takes the place of a directory above it. Those are moved away as a whole.
+            // A deleted file needs no move of its own if it makes way for a new path anyway. That
+            // happens if the file or a directory above it is in `old_spellings`, or if a new file
+            // takes the place of a directory above it.
             let is_moved_anyway = paths(path).any(|path| old_spellings.contains(path))
                 || parents(path).any(|parent| changes.written.contains_key(parent));
             if !is_moved_anyway && is_non_directory(folder, path)? {
@@ -72,7 +74,8 @@ impl<'a> Moves<'a> {
             moves.extend(actions.iter().map(|action| (path.to_owned(), *action)));
         }
 
-        // Delete the old spellings before anything is added, because they occupy the new names.
+        // A file system that ignores case cannot add `db` while `DB` exists. So delete the paths in
+        // `old_spellings` before anything is added.
         let early_deletes = old_spellings
             .into_iter()
             .map(|name| (name.to_owned(), Action::Delete));
@@ -199,9 +202,9 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Writes the new content of the file `name` to the temporary path `staged`. `new` is the path
-    /// `N.new` that the move renames into place. That is `staged` itself, or a directory above it
-    /// if a whole new directory is being added.
+    /// Writes the new content of the file `name` to the temporary path `staged`. `new` is the
+    /// temporary path that will later be renamed into place. That is `staged` itself, or a
+    /// directory above it if a whole new directory is being added.
     fn stage_file(
         &self,
         staged: &str,

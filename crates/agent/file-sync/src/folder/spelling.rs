@@ -148,7 +148,8 @@ impl<'a, N: Names> Spellings<'a, N> {
             }
         }
 
-        // Find the wanted files whose names are already taken by another spelling.
+        // Find the wanted paths that collide with an existing path, as `db` collides with `DB` on a
+        // file system that ignores case.
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
@@ -275,7 +276,8 @@ impl<'a, N: Names> Spellings<'a, N> {
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == segment.starts_with(COMPANION_PREFIX)
         };
-        // The file is the key's own if the directory lists it under the same name as the test file.
+        // `stored` shows how the file system spells `segment` when it creates a file of that name.
+        // An existing entry with exactly that spelling is therefore this key's file.
         if let Some(entry) = stored.intersection(entries).find(is_candidate) {
             return Ok(Found::OwnOrAbsent(join(directory, entry)));
         }

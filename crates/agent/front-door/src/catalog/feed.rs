@@ -209,8 +209,9 @@ impl Collector {
     /// Discards the pending update, because the agent is about to resend the whole catalog.
     fn begin_snapshot(&mut self, reset: &Reset) {
         // After a change of ACL permissions (the reason `rights`), a missing node may just be
-        // hidden from the token, and must not count as having left. An interrupted snapshot starts
-        // over with a different reason, so the cause of the pending one counts too.
+        // hidden from the token, and must not count as having left. If the snapshot for such a
+        // change is interrupted, the agent resends it with a different reason. So also check
+        // whether the unfinished snapshot in `self.update` was due to permissions.
         let have_permissions_changed =
             reset.reason == "rights" || self.update.reset == Some(ResetCause::Permissions);
         let cause = if have_permissions_changed {

@@ -242,7 +242,8 @@ impl Feed {
 /// Encodes a batch of changes as server-sent events in one buffer. The batch must not be a
 /// snapshot.
 fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
-    // Only the events of a snapshot report the contact with the leader.
+    // `events::part` takes the time since the leader's last message, but uses it only for a
+    // snapshot. This batch is not a snapshot, so a default value will do.
     let unused_contact = Contact::default();
     let mut encoded = Vec::new();
     let mut next = 0;

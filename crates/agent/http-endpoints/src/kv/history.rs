@@ -199,7 +199,8 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     });
     let written = common::propose(&api, command, &write).await?;
     let mut locked_keys = Vec::new();
-    // `audited_keys` is set for every prefix, even if the audit log is off.
+    // `audited_keys` is `Some` whenever the undo targets a key prefix, even if the audit log is
+    // off. So the lookup of locked keys below does not depend on auditing.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
         // The undo has skipped the keys that a session has locked, but its result does not name

@@ -123,8 +123,9 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Err(ClusterError::UnknownRequest) => None,
         // The default origin, with an empty cluster id, means "unknown for this read".
         Err(_) => Some(KeysOrigin::default()),
-        // The cluster could have been rebuilt between the two queries. As a spot check, `of`
-        // returns the unknown origin unless both saw the same first key.
+        // The cluster's identity and the keys were read separately, and the cluster could have been
+        // rebuilt in between. As a spot check, `of` returns "unknown" unless both reads saw the
+        // same first key.
         Ok(proof) => Some(proof.of(&stored_rows)),
     };
     // This agent's copy of the keys is too old if no Raft log entry has been applied to it, or if

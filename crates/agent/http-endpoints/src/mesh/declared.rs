@@ -77,8 +77,8 @@ impl Declared {
         Ok(())
     }
 
-    /// Records a call that is routed away from the selected service. Unlike `add_pair`, this also
-    /// counts the memory of a duplicate, so the estimate can be too high.
+    /// Records a call that is addressed to the selected service, but that a router, splitter or
+    /// resolver sends elsewhere. Unlike `add_pair`, this charges `memory` even for a duplicate.
     fn add_via(&mut self, pair: &Pair, memory: &mut AnswerMemory) -> Result<(), HttpError> {
         memory.add(pair.estimated_bytes())?;
         let destinations = self.via.entry(pair.source.clone()).or_default();
@@ -187,8 +187,9 @@ impl Declarations<'_> {
         if !addressed_to.eq_ignore_ascii_case(selected) || actual.leads_to(selected) {
             return false;
         }
-        // A call can end in another datacenter without any rerouting, because the upstream asks for
-        // a remote service of the same name. So a remote call needs a local upstream to count.
+        // A call may end in another datacenter simply because the proxy's upstream names that
+        // datacenter. So such a call counts as rerouted only if the proxy has an upstream for
+        // `selected` in the local datacenter.
         let ends_locally = actual.datacenter.is_empty();
         ends_locally || has_local_upstream(proxy, selected, self.datacenter)
     }

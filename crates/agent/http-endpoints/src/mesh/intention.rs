@@ -138,7 +138,8 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
                     && intention.source.peer == peer
                     && intention.entry.name.eq_ignore_ascii_case(&destination)
             };
-            // The hint is searched for in the stored JSON, so it needs the same quotes and escapes.
+            // To save time, `reply_with_first` parses only the entries whose stored JSON contains
+            // `hint`. So quote and escape the source's name as JSON does.
             let hint = json!(source).to_string();
             return reply_with_first(&api, &call, &hint, &is_wanted).await;
         }

@@ -125,8 +125,8 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
                         .await?;
                 }
             }
-            // `Report::Calls` holds only counts of calls, which the leader takes as
-            // `Signal::ReportTraffic`. Detailed statistics come in `Report::Traffic`.
+            // This report holds only the numbers of calls, without details such as latencies.
+            // Forward the numbers to the leader.
             Report::Calls(service, sources) => {
                 api.cluster
                     .signal(Signal::ReportTraffic(service, sources), caller)

@@ -358,7 +358,8 @@ fn describe_services(
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
             Some(Reporting::Silent) => false,
-            // The announcements do not settle it, so go by whether a report has actually arrived.
+            // Gossip does not show whether this service's proxies all report their calls. So go by
+            // whether the leader has actually received a report from one of them.
             Some(Reporting::Partial) | None => seen_reporting.contains(name),
         };
         let service = TrafficService {
@@ -413,7 +414,8 @@ fn group_by_service<'a>(
 fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
     let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {
-        // `may_be_tcp` rules out calls to another datacenter, and calls with HTTP latencies.
+        // Only HTTP calls have latencies, so calls without them may be plain TCP. `may_be_tcp` is
+        // false for calls to another datacenter, because their latencies are not reported here.
         if evidence.calls.failing.is_some() && evidence.calls.may_be_tcp() {
             let destination = ServiceName::from(pair.destination.as_str()).folded();
             by_destination

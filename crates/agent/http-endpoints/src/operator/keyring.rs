@@ -211,13 +211,13 @@ async fn obstacles(
     if obstacles.is_empty() {
         return Ok(NO_OBSTACLES);
     }
-    // If the keys could not even be listed, that error is the obstacle. It says that the datacenter
-    // is failing, so it blocks the change whatever the caller's permissions are.
+    // A datacenter that could not even list its keys is failing, and blocks the key change. Return
+    // before the check below, which ignores a datacenter where the caller may not write.
     if listed.report.is_err() {
         return Ok(obstacles);
     }
     // If the caller's token lacks `keyring:write` in the remote datacenter, the key change skips
-    // that datacenter. Its agents keep their old keys, so their obstacles do not matter.
+    // that datacenter. It then does not matter that its agents could not apply the change.
     let permissions = remote_api
         .cluster
         .permissions(caller.clone(), Consistency::Stale)
@@ -243,7 +243,8 @@ async fn cut_off_servers(
     }
     let call = ServerCall::TestLinks(datacenter.name.clone());
     let CallOutcome::Links(tests) = local_api.cluster.call(call, Caller::Anonymous).await? else {
-        // Some servers have failed, and it is unknown whether they still run. Block the change.
+        // Without the test results, a server that gossip considers dead may still be running, and
+        // would miss the key change. So block the change.
         return Err(ClusterError::UnknownRequest.into());
     };
     // The `Link::Key` test connects to a server's RPC port. It therefore reaches a running server
@@ -340,7 +341,8 @@ async fn carry_out(
 async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Option<PoolOutcome> {
     let datacenter = api.config.node.datacenter.clone();
     // The local server has already dealt with the WAN pool, so confine this request to the remote
-    // LAN pool. Only API clients are limited to using `local-only` for lists.
+    // LAN pool. The HTTP API accepts `local-only` only for listing keys, but an internal call may
+    // set it for a key change too.
     let call = ServerCall::Keyring(KeyringRequest {
         is_local_only: true,
         ..request.clone()

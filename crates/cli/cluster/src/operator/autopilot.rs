@@ -10,7 +10,8 @@ use tribune_client::api::visible;
 
 use crate::members::build;
 
-/// The prefix of the error message for a request whose failure the command ignores.
+/// `Console::wait` requires a prefix for its error message. This placeholder is for calls whose
+/// error is discarded and never printed.
 const UNSHOWN_ERROR_PREFIX: &str = "";
 
 pub const COMMAND: Command = Command {

@@ -68,7 +68,9 @@ impl KeyHistory<'_> {
         let (what, restored_state) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
-            // A `kv undo` without `-index` goes one change back from the state that it finds.
+            // This is the reason that `kv undo` records when it has no `-index`. Such an undo
+            // reverts the latest change, so it restored the keys to what they were before that
+            // change.
             let undone_state = state_before(last.index);
             ("was an undo", self.previous_state(undone_state))
         } else if last.reason.is_empty() {
@@ -152,8 +154,9 @@ impl KeyHistory<'_> {
         // The versions are sorted newest first, so each one has replaced the next in the list.
         let mut replacements = versions.iter().zip(versions.iter().skip(1));
         let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
-        // `key` had its current value until the write `replacement`, so an undo may have restored
-        // the state just before that write.
+        // `key` had its current value once before, until `replacement` overwrote it. So the last
+        // change may have been an undo to the index just before `replacement`. Test that by
+        // comparing the keys at that index with the current ones.
         let index = state_before(replacement.index);
         let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
         differences.is_empty().then_some(index)
@@ -176,14 +179,16 @@ fn index_in_undo_reason(reason: &str) -> Option<u64> {
     reason.strip_prefix(UNDO_TO_INDEX_REASON)?.parse().ok()
 }
 
-/// If `version` marks a gap of dropped writes in its key's history, returns the first change of
-/// that burst, which is listed right before the gap.
+/// When a key changes many times in quick succession (a burst), the history keeps only the first
+/// change and the last few. If `version` is the last of the dropped changes, returns the first
+/// change of its burst.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    // Only a version without a timestamp marks a gap. It is the last dropped write, which still
-    // shows up because the record of the next write includes the value that it overwrote.
+    // The history drops the middle of a rapid series of writes. The last dropped write is still
+    // listed, because the record of the next write includes the value that it overwrote. Only such
+    // a version has no timestamp.
     if version.time.is_some() {
         return None;
     }
@@ -215,16 +220,16 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
     notes
 }
 
-/// Returns true if a version of a key could be the gap of a burst that ends with the newest write.
-/// That write must have changed the same key, at most `BURST_KEPT` versions later. `newer_indexes`
-/// lists the key's later versions, newest first.
+/// Returns true if a version of a key could belong to a rapid series of changes (a burst) that ends
+/// with the newest write. That write must have changed the same key, at most `BURST_KEPT` versions
+/// later. `newer_indexes` lists the key's later versions, newest first.
 fn is_in_last_burst(newer_indexes: &[u64], newest_index: Option<u64>) -> bool {
     let has_newest_write = newer_indexes.first().copied() == newest_index;
     has_newest_write && newer_indexes.len() <= BURST_KEPT
 }
 
-/// Describes the gap between `start`, the first change of a burst, and `gap_end`, its last dropped
-/// write. The state before the burst is the one that does not include `start`.
+/// Tells the user that the history has dropped the middle of a rapid series of changes to a key.
+/// `start` is the first change of the series, and `gap_end` is the last one that was dropped.
 fn burst_note(start: &KeyVersion, gap_end: &KeyVersion) -> String {
     format!(
         "A burst of changes to {} was shortened: the values from index {} to {} were dropped. For \

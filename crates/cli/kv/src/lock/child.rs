@@ -252,7 +252,8 @@ async fn wait_for_end(
     // A Ctrl-C is passed on only if the signal itself has killed the program. Read this before
     // `ended`, which takes the terminal back from the program.
     let interrupt_to_pass_on = exit_status.and_then(|status| processes.interrupt(status));
-    // For cleaning up, a looser test is enough, which also accepts an exit code such as 130.
+    // Clean up if the program seems to have been stopped by Ctrl-C. Unlike `interrupt` above,
+    // `was_interrupted` also accepts an exit code such as 130 as evidence.
     if exit_status.is_some_and(|status| processes.was_interrupted(status)) {
         // The processes that the program has left behind get the same time as after a SIGINT.
         let have_ended = timeout(STOP_TIME_MAX, processes.ended()).await.is_ok();

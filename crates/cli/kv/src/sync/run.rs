@@ -254,9 +254,9 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return Ending::without_program_failure(Err(failure)),
         };
-        // The end of the `interval` after the last update. Changes of the keys wait until then, so
-        // that frequent writes do not restart the program constantly. So does a new program's
-        // trial.
+        // The time at which `interval` has passed since the last update. Changes of the keys wait
+        // until then, so that frequent writes do not restart the program constantly. A newly
+        // started program must also keep running until then for its values to count as applied.
         let mut interval_ends_at = Instant::now();
         // True once the program was told to stop, by a forwarded signal.
         let mut is_ending = false;
@@ -290,9 +290,9 @@ impl Runner<'_> {
                 Some(status) = program_exited => {
                     return self.end_after_exit(status, is_ending).await;
                 }
-                // The program has survived its trial. This branch comes before the next one, so no
-                // update runs during a trial, and a steady stream of changes cannot keep us from
-                // reporting success.
+                // The newly started program has run for a whole `interval`, so tell the agent that
+                // its values are applied. This branch comes before the next one, so that a steady
+                // stream of key changes cannot keep postponing that report.
                 () = sleep_until(interval_ends_at), if *is_on_trial => self.record_applied(),
                 () = keys_changed, if follows_keys => {
                     match self.update(console, &mut signals).await {
@@ -316,8 +316,9 @@ impl Runner<'_> {
     /// true if a signal to exit has been forwarded to the program.
     async fn end_after_exit(&mut self, status: ExitStatus, was_told_to_stop: bool) -> Ending {
         let processes = self.program.as_ref().map(|program| &program.processes);
-        // An exit code such as 130 suggests a Ctrl-C, which is enough to excuse the exit. The
-        // signal is passed on only if it has really killed the program.
+        // An exit code such as 130 suggests a Ctrl-C, so the exit does not set `has_failed`. The
+        // signal is forwarded to the script that runs this command only if the signal itself has
+        // killed the program.
         let seems_interrupted = processes.is_some_and(|group| group.was_interrupted(status));
         self.interrupt = processes.and_then(|group| group.interrupt(status));
         self.stop().await;
@@ -379,7 +380,9 @@ impl Runner<'_> {
                 return Err(RunError::Refused(error.text));
             }
             console.error(&format!("Error! {}", error.text));
-            // No keys were read, so the failed version comes from the error and not from the keys.
+            // `failed` tells the agent which version of the keys could not be applied. No keys were
+            // read, so `error.version()` gives a special value that means "every version" if the
+            // read was refused, and `None` if the error is temporary.
             for status in &mut self.statuses {
                 status.failed = error.version();
                 status.error = shortened(&error.text);

@@ -50,15 +50,16 @@ const ELECTION_PAUSE: Duration = Duration::from_secs(1);
 const CANNOT_UPDATE_CATALOG: &str = "Cannot update Consul's catalog";
 const NODES_PATH: &str = "/v1/catalog/nodes";
 const SESSIONS_PATH: &str = "/v1/session/list";
-/// `Tribune::set` can tell the agents that some Consul servers are down. The way back stops none.
+/// `Tribune::set` takes the names of stopped Consul servers, to tell the agents that they are down.
+/// Pausing or hiding Tribune's servers stops no Consul server, so the list is empty.
 const NO_STOPPED_SERVERS: Vec<String> = Vec::new();
 
 struct Driver {
     /// The directory that holds the journal file.
     directory: Directory,
-    /// The saved state. Its `progress` goes from `Prepared` through `Pausing` and `Copied` to
-    /// `Joined`, and `is_verified` is set after that. `is_marked` is cleared before each restore,
-    /// and set once the final copy has its marker query.
+    /// The state of the migration, which is saved to a file so that an interrupted command can
+    /// continue. Its `progress` goes from `Prepared` through `Pausing` and `Copied` to `Joined`,
+    /// and `is_verified` is set after that.
     journal: Journal,
     tribune: Tribune,
     consul: Client,
@@ -221,8 +222,9 @@ pub(super) async fn conclude(
 ) -> Result<(), Failure> {
     let had_marker = marker::remove(consul, &journal.id).await?;
     directory.remove(JOURNAL)?;
-    // This function runs only after the final checks, so a missing marker means that an earlier
-    // run has got this far too, and was stopped before it deleted the journal.
+    // The marker is a prepared query that this command creates in Consul, and deletes above once
+    // the final checks have passed. If it was already missing, an earlier run has got this far too,
+    // and was stopped before it deleted the journal.
     if !had_marker {
         console.line("The way back had passed its checks, and nothing is left to clean up.");
         return Ok(());
@@ -269,8 +271,9 @@ fn incomplete_failure(error: WayBackError, progress: Progress) -> Failure {
 impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), WayBackError> {
         let mut first_join_at = None;
-        // The length of the write outage is known only if this run of the command has seen Consul's
-        // servers before they joined the gossip pool.
+        // Writes fail from the moment that Tribune is paused until Consul's servers join the gossip
+        // pool. Print the length of that outage only if this run has seen the servers before they
+        // joined. Otherwise the time of the join is unknown.
         let mut has_seen_apart = false;
         loop {
             let facts = self.observe().await?;
@@ -387,7 +390,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Restores the paused Tribune's final snapshot into Consul, and then creates the marker query.
+    /// Restores the paused Tribune's final snapshot into Consul. Then creates a prepared query in
+    /// Consul as a marker, by which a later run can tell that these servers have the data.
     async fn copy(&mut self, console: &mut Console) -> Result<(), Failure> {
         self.copy_attempts += 1;
         if self.copy_attempts > COPIES_MAX {

@@ -248,8 +248,9 @@ pub(super) async fn adopt(
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
-    // The servers may join the pool as soon as Tribune's data is copied, so the two stages are the
-    // same. From then on, only the very servers that received the data may continue.
+    // Once Tribune's data has been copied to Consul's servers, they may have joined the gossip
+    // pool. From then on, the migration may continue only with the very servers that received the
+    // data.
     let is_copied = journal.progress.may_be_in_pool();
     if is_copied {
         let are_right_servers =
@@ -358,8 +359,9 @@ async fn can_continue_with(
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // A repeated restore deletes the marker query, and the command may be killed before it creates
-    // a new one. That is harmless if the servers are still apart from the gossip pool: no agent has
+    // A prepared query, the marker, shows that Consul's servers have Tribune's data. A repeated
+    // restore deletes the marker, and the command may be killed before it creates a new one. The
+    // migration can still continue if the servers have not joined the gossip pool: no agent has
     // used them, and Tribune's data is restored once more before they join.
     let was_repeat_interrupted = !journal.is_marked && journal.progress == Progress::Copied;
     if was_repeat_interrupted && is_apart(consul, report).await? {
@@ -409,7 +411,8 @@ fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     has_other_port && !is_bare_address && !own_hosts.contains(&host.trim_matches(['[', ']']))
 }
 
-/// Fails if Consul's cluster has KV keys besides the claim, or nodes besides its own servers.
+/// Fails if Consul's cluster has nodes besides its own servers, or KV keys besides the one with
+/// which `migrate back` reserves the cluster.
 async fn check_empty(consul: &Client, raft: &RaftConfiguration) -> Result<(), Failure> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]

@@ -201,7 +201,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// Handles `-undo` when there is no journal and Tribune serves. An earlier `-undo` may have been
 /// interrupted in its last step, so this repeats that step: the wait until one of Tribune's servers
-/// is offered to Consul's client agents.
+/// announces itself by gossip as a server for Consul's client agents.
 async fn confirm_undone(console: &mut Console, tribune: &Tribune) -> Result<(), Failure> {
     tribune
         .believable_report(|report| report.has_leader)
@@ -435,7 +435,8 @@ async fn announce_old_servers_stopped(
         .consul_servers
         .iter()
         .map(|server| server.name.clone());
-    // The announcement is part of the request that sets the mode, which is `Serving` already.
+    // The request that sets Tribune's mode also tells the agents which Consul servers have stopped.
+    // Only that second effect is needed here, because the mode is `Serving` already.
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
     match crate::run::last_stop_ms(directory)? {
         // The pool no longer lists the old servers, so use the time that `migrate run` has saved.
@@ -547,9 +548,10 @@ async fn undo(
     let report = report_before_undo(tribune, journal.progress).await?;
     let contact = observe_contact(consul, &report, &journal.servers).await;
     check_undo(flags, report.mode, contact, journal.progress)?;
-    // If Consul's servers may have been in the gossip pool again, the stop time that `migrate run`
-    // has saved is too early. Delete it, so that the next `migrate back` waits the full delay after
-    // which agents accept a new gossip port.
+    // Agents accept a new gossip port for a Consul server only some time after the server has
+    // stopped, so `migrate run` saves when it stopped the servers. If they may have been in the
+    // gossip pool since then, that time is too early. Delete it, so that the next `migrate back`
+    // waits for the full delay.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
@@ -607,8 +609,9 @@ async fn observe_contact(consul: &Client, report: &ModeReport, new_servers: &Ser
     }
 }
 
-/// Searches for running Consul servers and adds them to the journal, so that an undo stops them
-/// all. Does nothing if the move has already checked the servers, and so has listed them itself.
+/// Searches for running Consul servers and records them in `journal`, the command's saved progress,
+/// so that an undo stops them all. Does nothing if an earlier run of `migrate back` has already
+/// recorded the servers.
 async fn add_unchecked_servers(
     journal: &mut Journal,
     consul: &Client,

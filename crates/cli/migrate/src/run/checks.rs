@@ -109,8 +109,9 @@ impl Checks<'_> {
     /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
     /// ready for the migration to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
-        // `Standby` means that Tribune has served and was paused, as by `migrate back`, so Consul's
-        // data may be older. A new cluster that waits for Consul's data is `Withdrawn` instead.
+        // `Standby` means that Tribune has served and was paused, as by `migrate back`. Tribune may
+        // then have newer data than Consul, and the migration would overwrite it. A new cluster
+        // that waits for Consul's data is `Withdrawn` instead.
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
         }

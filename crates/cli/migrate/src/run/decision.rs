@@ -238,8 +238,9 @@ pub(super) fn check_undo(
 /// Whether `report` shows that Tribune has been open for writes at any time since the migration
 /// began. `mode_index` is the value that `report.index` had at that beginning.
 fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
-    // After a later change of mode, Tribune may have accepted writes even if it refuses them again
-    // by now. At `Stage::Idle`, `mode_index` means nothing.
+    // The migration begins by making Tribune refuse writes. If that mode has been changed since,
+    // Tribune may have accepted writes, even if it refuses them again by now. At `Stage::Idle`, no
+    // migration has begun, so `mode_index` means nothing.
     let has_mode_changed = stage != Stage::Idle && report.index > mode_index;
     if has_mode_changed {
         return true;

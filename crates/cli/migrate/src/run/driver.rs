@@ -283,8 +283,9 @@ impl<'a> Driver<'a> {
 
     /// Records that the snapshot saved from Consul has every write that Consul has acknowledged.
     ///
-    /// Tribune may take over only if both flags are set. `is_verified` survives a restart of this
-    /// command, but `is_snapshot_trusted` then needs `-trust-snapshot`.
+    /// Tribune may take over only if both `is_verified` and `is_snapshot_trusted` are set. The
+    /// first is saved to disk. The second is not, because someone could write to Consul between two
+    /// runs of this command. A later run sets it if the operator passes `-trust-snapshot`.
     fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
         let saved = self.journal.progress.saved.clone();
         if let Some(saved) = saved.filter(|saved| !saved.is_verified) {

@@ -258,7 +258,8 @@ async fn undo(
     tribune: &Tribune,
     routes: &Routes,
 ) -> Result<(), Failure> {
-    // The journal may be enough to allow the undo, so continue even if Tribune does not answer.
+    // The saved progress in `journal` may already show that Tribune has accepted no writes, which
+    // makes the undo safe. So continue even if Tribune does not answer.
     let report = tribune.report().await;
     if let Err(failure) = &report
         && let Some(message) = &failure.text

@@ -181,9 +181,10 @@ impl PortTests {
         findings
     }
 
-    /// Warns about the agents that have made no test connection, or have made it from an address
-    /// other than their bind address. An agent needs no warning if this command has tested the
-    /// ports from its address. `cause` is the suffix from `first_failure`.
+    /// Warns about the agents that have made no test connection to Tribune's servers, or have made
+    /// it from an address other than their bind address. An agent needs no warning if this command
+    /// has itself connected from that agent's address. `cause` names one agent's error, for use in
+    /// the warning, and may be empty.
     fn inconclusive_findings(&self, agents: &[Member], cause: &str) -> Vec<Finding> {
         let names = || agents.iter().map(|agent| agent.name.as_str());
         let not_tested_from_here =

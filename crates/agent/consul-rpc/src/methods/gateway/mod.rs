@@ -76,8 +76,9 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
             };
             return context.variant_reply(&entries, &cache_key, encode).await;
         }
-        // The gateway's new wildcard needs a second read, of the catalog. That read must not block,
-        // because the call already has a change to report.
+        // While the call waited, the gateway's configuration entry gained the wildcard service `*`,
+        // so the reply needs the catalog too. Read the catalog without blocking, because the caller
+        // must learn of the changed entry now.
         options = non_blocking;
     }
     reply_with_catalog(&context, &options, gateway, encode_links).await
