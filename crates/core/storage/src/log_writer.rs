@@ -43,7 +43,8 @@ pub enum LogEvent {
     /// pending, the writer retries it, and accepts no other batch until it is durable. If someone
     /// has removed the log files, no batch is accepted until they are put back.
     AppendWaits(Obstacle),
-    /// Reports whether disk space is low, which means that the disk has no room for the ballast.
+    /// Reports whether disk space is low, which means that there is no room for the file that
+    /// reserves space for an emergency.
     Space { is_low: bool },
 }
 
@@ -67,8 +68,9 @@ pub enum LogOutput {
 #[derive(Debug)]
 pub struct LogWriter<D: Disk> {
     wal: Wal<D>,
-    /// True if the disk was nearly full at the last check, or has refused an append since. While
-    /// this is true, an idle writer keeps trying to create the ballast again.
+    /// True if the disk was nearly full at the last check, or has refused an append since. On a
+    /// full disk, the log deletes the ballast, a file that reserves emergency space. While this is
+    /// true, an idle writer keeps trying to create that file again.
     is_space_low: bool,
     /// True if the writer has reported that someone deleted or moved the log's files. This keeps
     /// the writer from reporting it again at every check.
@@ -77,9 +79,9 @@ pub struct LogWriter<D: Disk> {
     prefill: Option<SegmentPlan>,
     /// The batch that has been accepted, but could not be written yet.
     waiting: Option<WaitingBatch>,
-    /// Until this time, an append is not followed by upkeep (preparing the next segment and
-    /// restoring the ballast). Upkeep is likely to fail on a full disk, and a busy server would
-    /// otherwise repeat it after every append.
+    /// An append is normally followed by upkeep: preparing the next log file, and recreating the
+    /// file that reserves emergency disk space. Upkeep is skipped until this time, because it is
+    /// likely to fail on a full disk, and a busy server would repeat it after every append.
     upkeep_paused_until: Duration,
     /// True if `LogWriter::time_out` has run the upkeep of an idle log since the last job.
     is_idle: bool,
@@ -127,9 +129,11 @@ impl<D: Disk> LogWriter<D> {
             // No timer is needed: `prefilled` appends the batch when its segment is ready.
             Some(WaitingBatch::ForSegment(_)) => None,
             Some(WaitingBatch::ForDisk(_)) => Some(RETRY_AFTER),
-            // The idle log's upkeep is due if no job arrives for `IDLE_AFTER`.
+            // If the writer gets nothing to do for `IDLE_AFTER`, `time_out` uses the pause for work
+            // such as preparing the next log file.
             None if !self.is_idle => Some(IDLE_AFTER),
-            // After that upkeep, a timer is needed only to keep trying to restore the ballast.
+            // The writer is already idle. It needs a timer only while space is low, to keep trying
+            // to recreate the file that reserves emergency disk space.
             None => self.is_space_low.then_some(RETRY_AFTER),
         }
     }

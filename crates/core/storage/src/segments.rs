@@ -117,7 +117,9 @@ impl Segments {
         // same number instead of adding one after it. Crash recovery would take an empty segment
         // for the end of the log.
         let replaces_active = self.active.is_empty();
-        // The prepared segment has the next number, so it cannot replace the active one.
+        // An empty active segment that is too small is replaced by a larger file with the same
+        // number. The segment that was prepared in advance is unsuitable for that, because it
+        // already has the next number.
         let prepared = if replaces_active {
             None
         } else {

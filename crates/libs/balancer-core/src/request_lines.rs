@@ -71,8 +71,12 @@ impl RequestLines {
         }
     }
 
-    /// Scans the next bytes from the client. Returns the bytes that hyper should read instead, with
-    /// URLs percent-encoded and empty `Expect` headers added, or `None` if nothing had to change.
+    /// Scans the next bytes from the client. Returns the bytes that hyper should read instead, or
+    /// `None` if nothing had to change.
+    ///
+    /// Unusual characters in URLs are percent-encoded. For a proxy, an empty `Expect` header is
+    /// also added after `Expect: 100-continue`, which keeps hyper from sending `100 Continue`
+    /// itself.
     pub fn encode(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         // The output stays `None` until the first change, and then starts as a copy of the bytes
         // before that change. So most requests are never copied.

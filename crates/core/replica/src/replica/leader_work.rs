@@ -25,11 +25,12 @@ use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
 
-/// What became of a signal that this server has carried out.
+/// How far this server got with a `Signal`, which is a request that the leader handles in memory,
+/// such as the renewal of a session.
 enum SignalProgress {
     Finished(Result<SignalOutcome, ClusterError>),
-    /// The signal has started a transfer of leadership. It must be sent again to the next leader,
-    /// which reports the outcome.
+    /// The request asked for a transfer of leadership, and the transfer has begun. The request must
+    /// be sent again to the next leader, which reports the outcome.
     TransferBegun,
 }
 
@@ -175,8 +176,11 @@ pub(super) fn carry_out(
     }
 }
 
-/// Carries out a signal from one of this server's own clients, and answers it. A signal that starts
-/// a transfer of leadership is kept for the next leader instead, if it has an `origin`.
+/// Carries out and answers a `Signal` (a request that needs no log entry) from one of this server's
+/// own clients.
+///
+/// If the request starts a transfer of leadership, the next leader reports the outcome. So the
+/// request is queued for that leader under `origin`, its unique id.
 fn answer_own_signal(
     replica: &mut ReplicaState,
     request_id: RequestId,
@@ -195,7 +199,8 @@ fn answer_own_signal(
             }
             return;
         }
-        // Without a unique id, the signal cannot be queued for the next leader.
+        // The next leader would have to report how the transfer ended. But the queue of requests
+        // for that leader is keyed by a unique id (`origin`), and this request has none.
         (SignalProgress::TransferBegun, None) => Err(ClusterError::LeadershipLost),
     };
     if let Some(origin) = origin {

@@ -404,9 +404,9 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
-        // Check on every tick whether a new cluster must go into standby, and not just when the
-        // gossip pool changes. The command for standby can be written only after an upgrade of the
-        // data format.
+        // A new cluster may have to go into standby, where it refuses ordinary writes. It starts
+        // with the oldest log format, which has no command for that. So check on every tick, to
+        // notice when the format has been upgraded.
         cluster::stand_by_if_new(replica);
         let (leader_tasks, context) = replica.leader_context();
         leader_tasks.tick(context);

@@ -110,8 +110,9 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             fast_disk_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader's disk has no space left, or is unwritable. Its own delay keeps growing, so
-        // even a slow server with free space qualifies eventually.
+        // The leader's disk has no space left, or is unwritable. The successor needs free space,
+        // and must store log entries faster than the leader. The leader's write stays unfinished
+        // for longer and longer, so even a slow server is eventually faster.
         _ => fast_disk_successor(replica, better_ticks_max, has_space),
     }
 }
@@ -169,7 +170,8 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
 /// Fails the writes in the log with `ClusterError::Unsaved` if the cluster's only server cannot
 /// write to its disk. Nobody else can commit them, so their clients could wait for ever.
 fn fail_writes_of_blocked_sole_server(replica: &mut ReplicaState, space: DiskSpace) {
-    // With a disk that is merely full, wait until it has stalled, because space may be freed soon.
+    // Space on a full disk may be freed soon. So in that case, fail the clients' writes only after
+    // one disk write has been stuck for `STALLED_TICKS`.
     let has_waited_in_vain =
         space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {
@@ -212,8 +214,8 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
-    // Measure the voters' disks, to find a fast successor. The followers can store the probe even
-    // though the leader cannot. While the leader has not stored it, no further probe is added.
+    // The leader's disk is full or unwritable, so it needs a successor with a fast disk. Send the
+    // followers a no-op log entry, to measure how long each takes to store it.
     if space.is_blocked() {
         probe_disks(replica);
     }

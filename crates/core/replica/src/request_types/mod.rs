@@ -71,8 +71,9 @@ impl Write {
     /// Rebuilds the options of a write from the metadata in its log entry (`stamp`). A server that
     /// loses the leadership needs this to send its uncommitted writes to the next leader.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
-        // `Source::Client` is valid only in log entries, where it marks an HTTP request without an
-        // ACL token. Convert it back to `Source::Http`, and put the client's address in the note.
+        // For an HTTP request without an ACL token, the leader has stored the client's IP address
+        // in the log entry as `Source::Client`. That variant is valid only in log entries, so split
+        // it into `Source::Http` and an address for the `WriteNote`.
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
             source => (source, None),

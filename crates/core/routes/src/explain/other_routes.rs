@@ -110,9 +110,10 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    // Over HTTPS, a Traefik router with `tls` overtakes one without it. So that this bypasses no
-    // protection, a closed or protected route can in turn overtake that router. A router with `tls`
-    // never accepts plain HTTP, which tells these two kinds of winner apart.
+    // Two kinds of route can win over a higher-ranked one on HTTPS. The first is a Traefik router
+    // with `tls`. The second is a route that restricts access or answers 503, which can win over
+    // that router so that its protection is not bypassed. They need different explanations, and
+    // only the second kind can accept plain HTTP.
     let is_tls = false;
     let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
     if winner_accepts_plain_text {

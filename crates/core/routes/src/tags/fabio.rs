@@ -135,8 +135,8 @@ fn build_route(
     mut options: RouteOptions,
 ) -> Result<DeclaredRoute, Problem> {
     if raw_source.len() > ROUTING_TAG_BYTES_MAX {
-        // With an overlong host and path, it is unknown which requests the route should match. So
-        // drop the route instead of closing it.
+        // A route with a bad option can be kept, and answer its requests with 503. But with an
+        // overlong host and path, it is unknown which requests those are, so drop the route.
         return Err(too_long());
     }
     let source_text = with_datacenter(raw_source, &reader.settings.datacenter);

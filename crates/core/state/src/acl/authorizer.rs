@@ -46,7 +46,8 @@ impl CompiledRule {
 
 /// A name or prefix that may need a rule in a minimal policy.
 struct Scope<'a> {
-    /// A rule for this name or prefix. Its access is irrelevant.
+    /// Specifies the resource type and the name or prefix that this `Scope` stands for. `Rule` is
+    /// reused for that purpose, and its field `access` is ignored.
     pattern: &'a Rule,
     /// The permissions that a token has used on exactly this name or prefix.
     uses: Vec<&'a Rule>,

@@ -100,7 +100,7 @@ pub(super) fn completed(
 }
 
 /// Checks that the auth method that `row` refers to, if any, exists. An update of a global token is
-/// exempt.
+/// exempt, because its auth method may exist only in another datacenter.
 fn check_method_exists(
     tables: &AclTables,
     row: &AclRow,

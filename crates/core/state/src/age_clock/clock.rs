@@ -86,7 +86,8 @@ impl AgeClock {
         let position = self.marks.partition_point(|mark| mark.through < index);
         match self.marks.get(position) {
             Some(mark) => self.now_ms.saturating_sub(mark.at_ms),
-            // No mark covers this log entry yet, so it may have been written just now.
+            // The log entry is newer than the last recorded clock reading in `self.marks`, so it
+            // may have been written just now.
             None => 0,
         }
     }
@@ -114,9 +115,10 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // Measure the interval up to the current time, although the new mark is for the
-            // previous log entry. This gives the last entry before an idle period a mark, without
-            // which the data that it wrote would expire late.
+            // A mark records the clock's reading at a log entry, and dates the entries since the
+            // mark before it. Compare the last mark with the current time, so that the last entry
+            // before an idle period gets its own mark. A later mark would make that entry seem
+            // younger, and the data that it wrote would expire late.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });

@@ -223,9 +223,9 @@ impl StagedRestore {
             row = Arc::new(row.without_session());
         }
         if let Some(replaced) = self.tables.kv.put(row) {
-            // A malformed backup has this key twice. The KV history may have relied on the replaced
-            // row for the time and author of its write, so copy them into the history's own table,
-            // as any other overwrite does.
+            // A malformed backup has this key twice. For a key that was written only once, the KV
+            // history stores the time and author of that write in the key's row. Copy them out of
+            // the replaced row, as any other overwrite does.
             self.tables.history.convert_to_list(&replaced);
         }
     }

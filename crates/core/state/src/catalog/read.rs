@@ -505,9 +505,9 @@ impl Reader<'_> {
     /// that the query need not read all checks.
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
         let filter = self.query.filter.as_ref()?;
-        // The answer tells the client whether ACLs have hidden any check that the query read. If
-        // only the named nodes were read, a client could thus find out whether a hidden node
-        // exists.
+        // The answer tells the client whether ACLs have hidden any check that the query read.
+        // Suppose that the query read only the nodes that the filter names. A client could then put
+        // a guessed name in the filter, and learn whether such a hidden node exists.
         if !self.permissions.shows_whole_catalog() {
             return None;
         }

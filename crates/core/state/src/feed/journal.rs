@@ -41,9 +41,9 @@ pub(crate) struct FeedJournal {
     /// Every row change after this index is still stored here. `None` until the first log entry is
     /// applied.
     complete_after: Option<Index>,
-    /// The index at which the journal last woke all subscribers and moved them to the newest
-    /// position (a *turn*). That happens when it is cleared, and each time half of it has been
-    /// refilled.
+    /// The index at which the journal last woke all subscribers. That happens when it is cleared,
+    /// and each time new changes have filled half of it. Idle subscribers then get a recent index
+    /// to continue from, before their old one drops out of the journal.
     pub turned: Index,
     /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
     /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
@@ -74,8 +74,8 @@ struct Page {
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
         self.set_bit(slot.class);
-        // If the shared array refuses the change, switch to a private copy of the array. The second
-        // attempt then succeeds.
+        // Clones of this page share the array `slots`. If a clone has already filled the next
+        // element, or the array is not allocated yet, give this page its own array and try again.
         while let Err(refused) = self.try_fill_next(slot) {
             self.copy_to_own_array();
             slot = refused;
@@ -287,8 +287,9 @@ impl FeedJournal {
     /// Empties the journal, so that it covers only the changes after `index`. This also ends the
     /// blocking queries of all subscribers.
     pub fn clear(&mut self, index: Index) {
-        // Keep the list of keys that were deleted with their session. It does not depend on the
-        // recorded changes, and clients can still query it.
+        // Reset every field except `session_deletions`. Clients query that list to learn which keys
+        // were deleted because their session ended, and it stays correct when the journal is
+        // emptied.
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
             complete_after: Some(index),

@@ -294,8 +294,9 @@ pub enum BatchReuse {
     /// The batch directly follows the last change that the subscriber has received, so the
     /// subscriber can apply it.
     Next,
-    /// The subscriber must send its own request. For example, the batch may skip changes, or may
-    /// have been read from another cluster or with other ACL permissions.
+    /// The batch that was fetched for another subscriber is unusable, so this subscriber must fetch
+    /// its own. For example, the batch may skip changes, or may have been read from another cluster
+    /// or with other ACL permissions.
     Gap,
 }
 

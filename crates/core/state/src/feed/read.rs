@@ -230,9 +230,11 @@ impl FeedRead<'_> {
         self.query.is_for_view
     }
 
-    /// Returns the blocking index of an answer without news: the index at which the journal last
-    /// *turned*, which it does each time half of it has been refilled. That wakes only subscribers
-    /// from before the turn, which need a newer position before theirs drops out of the journal.
+    /// Returns the index to report when the subscriber's rows have not changed. The subscriber's
+    /// blocking query ends only if this index is above the subscriber's own.
+    ///
+    /// The index rises each time new changes have filled half of the journal. An idle subscriber
+    /// thus wakes and gets a newer position, before its old one drops out of the journal.
     fn idle_index(&self) -> Index {
         self.view.journal().turned
     }
@@ -414,7 +416,8 @@ impl FeedRead<'_> {
                 let has_table_moved = may_have_table_index && kv.index > since;
                 self.view.journal().reaped > since || has_table_moved
             }
-            // For the other topics a rise is not ruled out, so the cache is sent the index.
+            // For topics other than KV keys and prefixes, assume that `X-Consul-Index` may have
+            // risen even though no row has changed.
             _ => true,
         }
     }

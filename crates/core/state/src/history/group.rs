@@ -27,7 +27,7 @@ pub(super) struct Group {
     /// The estimated size of the group's changes. Above `rule.limits.bytes`, the oldest are
     /// dropped.
     pub bytes: u64,
-    /// One list of changes for each key whose history is not just a creation note in its row.
+    /// One list of changes for each key that is not in `created`.
     changed: OldestFirst<ChangeList>,
     /// The rows of keys that were written only once, whose history is the creation note in the row.
     created: OldestFirst<KvRow>,
@@ -106,16 +106,17 @@ impl Group {
         self.created.order_by_index();
     }
 
-    /// Returns the time, the index and the key of the group's oldest change. After
-    /// `order_by_index`, the time is 0, so that the index alone decides which change is dropped
-    /// first.
+    /// Returns the time, the index and the key of the oldest change in this `Group`. That change is
+    /// dropped first when the history exceeds its limits. After `order_by_index`, the time is 0, so
+    /// that a wrong clock cannot affect which change is the oldest.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
         changed.into_iter().chain(created).min()
     }
 
-    /// If the group's oldest change is a creation note, returns the row that carries the note.
+    /// Returns the row of the key with the oldest recorded change, if that key's history is stored
+    /// in the row itself. Returns `None` if the oldest change is in a `ChangeList`.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
         if Some(age) == self.oldest() {
@@ -143,7 +144,8 @@ impl Group {
         self.changed.remove(&list);
     }
 
-    /// Returns the rows of the keys whose whole history is the creation note in the row.
+    /// Returns the rows of the keys that were written only once, and whose history is stored in the
+    /// row itself.
     pub fn created(&self) -> impl Iterator<Item = &Arc<KvRow>> {
         self.created.iter()
     }
@@ -173,7 +175,8 @@ fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
     KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
 }
 
-/// Returns the size that a row's creation note counts against the limits, as if it were a list.
+/// Returns how many bytes count against the history's size limit for a key whose only change is
+/// stored in its row. The result is the same as if that change were stored in a `ChangeList`.
 fn creation_bytes(row: &KvRow) -> u64 {
     history_bytes(row.key(), first_change(row).as_slice())
 }
@@ -186,7 +189,8 @@ pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
     }
 }
 
-/// Builds the change that created a key from the row's creation note, if the row has one.
+/// Builds the change that created a key, from the time and author in `row.creation`. Returns `None`
+/// if that field is unset, as it is for a key that was written more than once.
 pub(super) fn first_change(row: &KvRow) -> Option<Change> {
     row.creation.0.get().map(|creation| Change {
         index: row.modify_index,

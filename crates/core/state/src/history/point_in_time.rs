@@ -212,13 +212,14 @@ fn too_old(target: &KeyOrPrefix, floor: Index) -> HistoryError {
 /// has changed after that index, at least its last change is still recorded. A key that last
 /// changed at or before that index may have been dropped from the history altogether.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
-    // The rules for longer prefixes inside `target` have floors of their own. Skip those that keep
-    // no history, because their keys are not reconstructed from it.
+    // Longer prefixes inside `target` can have their own retention rules. Each rule has a `floor`,
+    // the index up to which its keys may be missing from the history. Skip the rules that keep no
+    // history, because their keys are not reconstructed from it.
     let rules = history.groups.iter().map(|group| &group.rule);
     let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
-    // Changes that were dropped under a rule are still missing after the rule is removed.
-    // `history.gaps` keeps the floors of such rules.
+    // A retention rule drops old changes, and they are still missing after the rule is removed. For
+    // each removed rule, `history.gaps` has the index up to which keys may be missing.
     let gap_floors = history
         .gaps
         .iter()

@@ -43,24 +43,26 @@ const NOTE_REASON_BYTES_MAX: usize = 32;
 /// (`LEVEL_HISTORY`).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryTables {
-    /// The list of changes of each KV key, except for keys whose history is a creation note in
-    /// their row.
+    /// The list of changes of each KV key. A key that was written only once usually has no list,
+    /// because the time and author of that write are stored in the key's row.
     keys: Tree<ByKey>,
     /// One group for each retention rule. Sorted by prefix, so the empty prefix comes first.
     pub(super) groups: Arc<Vec<Group>>,
-    /// The prefix and the floor of each removed retention rule. The changes that the rule has
-    /// dropped, up to that index, are still missing.
+    /// For each removed retention rule, its key prefix and the index up to which the history under
+    /// that prefix may be incomplete. Removing a rule does not bring back the changes that it
+    /// dropped.
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
     /// One pair for each restore: the index at which the backup was taken, and the index at which
     /// it was restored. The state of the keys between these two indexes is unknown.
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// Creation notes in rows written after this index are known to be live, so a scan of the
-    /// history skips `has_live_note` for them.
+    /// A key that was written only once can have its history in its own row (`row.creation`). That
+    /// field stays set after the history drops the change, so `has_live_note` must check whether it
+    /// still counts. Rows written after this index need no such check, which speeds up scans.
     ///
-    /// Whenever the note of a row that is still in the KV table is dropped or replaced, this index
-    /// must be raised to at least the row's modify index.
+    /// Whoever drops or replaces that change while the row stays in the KV table must raise this
+    /// index to at least the row's modify index.
     notes_dropped_through: Index,
     /// True if the log index, which a wrong clock cannot disturb, decides which changes are the
     /// oldest. Wall-clock time decides until all servers support this order (`LEVEL_EXPIRY`).
@@ -129,8 +131,9 @@ impl HistoryTables {
             let Some(key) = before.as_ref().or(after.as_ref()).map(|row| row.key()) else {
                 continue;
             };
-            // A creation note would be lost with the old row, so move it to a list. Every write
-            // replaces the row, even if the key's value stays the same.
+            // If the key was written only once, its history may be stored in the old row. Move that
+            // history to a `ChangeList`, or it would be lost. Every write replaces the row, even if
+            // the key's value stays the same.
             if let Some(row) = before {
                 self.convert_to_list(row);
             }
@@ -222,8 +225,8 @@ impl HistoryTables {
         Some(group_index)
     }
 
-    /// Drops the oldest change of a group, which is either a creation note or the first change in
-    /// the list of a key.
+    /// Drops the oldest recorded change among the keys of one retention rule,
+    /// `self.groups[group_index]`.
     fn drop_oldest_of_group(&mut self, group_index: usize) {
         let Some(group) = Arc::make_mut(&mut self.groups).get_mut(group_index) else {
             return;
@@ -231,7 +234,8 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
-        // `oldest_created` finds a row only if the oldest change of the whole group is a note.
+        // The change to drop is stored either in its key's row, if the key was written only once,
+        // or at the start of the key's list of changes.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             raise(&mut self.notes_dropped_through, index);
@@ -241,8 +245,8 @@ impl HistoryTables {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
             self.put(list);
-            // The key keeps its newer changes, so leave the rule's floor alone. The floor only
-            // marks the index up to which whole keys may be missing from the history.
+            // The key keeps its newer changes, so do not raise `group.rule.floor`. That index rises
+            // only when a key's last change is dropped, and the key vanishes from the history.
             return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
@@ -272,8 +276,9 @@ impl HistoryTables {
                 return;
             }
         }
-        // The list supersedes the row's creation note, which cannot be erased because readers share
-        // the row. Raise `notes_dropped_through`, so that scans check whether the note is live.
+        // `changes` replaces the history that is stored in `row.creation`. That field cannot be
+        // cleared, because readers share the row. Raise `notes_dropped_through`, so that queries
+        // check whether the field still counts before they use it.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             raise(&mut self.notes_dropped_through, row.modify_index);
             self.convert_to_list(row);
@@ -284,9 +289,9 @@ impl HistoryTables {
         });
     }
 
-    /// Tries to store `change` as the creation note of `row`, and returns true on success. The
-    /// change must have created the key, be its last write, and have a reason of at most
-    /// `NOTE_REASON_BYTES_MAX` bytes.
+    /// Tries to store `change` in `row.creation`, which saves allocating a list of changes for the
+    /// key. Returns true on success. The change must have created the key, be its last write, and
+    /// have a reason of at most `NOTE_REASON_BYTES_MAX` bytes.
     fn try_note_creation(row: &KvRow, change: &Change) -> bool {
         let Change {
             index,
@@ -305,17 +310,18 @@ impl HistoryTables {
             wall_ms: change.wall_ms,
             by: change.by.clone(),
         };
-        // A note can be set only once. If the row already has a different one, the change needs a
-        // list.
+        // `row.creation` can be set only once. If it already holds a different time or author,
+        // return false, so that the caller stores the change outside the row.
         let stored = row.creation.0.get_or_init(|| creation.clone());
         *stored == creation
     }
 
-    /// Replaces the row's creation note, if it is live, by a list to which more changes can be
-    /// added.
+    /// If the key's history is stored in `row` itself, moves it to a `ChangeList`, to which more
+    /// changes can be added.
     ///
-    /// This is meant for a row that a write has replaced, and that scans therefore no longer meet.
-    /// If the row stays in the KV table, the caller must raise `notes_dropped_through`.
+    /// `row.creation` stays set, which is harmless if a write has replaced the row. If the row
+    /// stays in the KV table, the caller must raise `notes_dropped_through`, or queries would still
+    /// take that field for the key's history.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
         if self.has_live_note(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
@@ -325,8 +331,9 @@ impl HistoryTables {
         }
     }
 
-    /// True if `row` has a creation note that is still the history of its key. A note that was
-    /// dropped or moved to a list stays in the row, because rows are shared with readers.
+    /// True if the history of the key is currently stored in `row.creation`, as the time and author
+    /// of its only write. That field stays set after the write is dropped from the history or moved
+    /// to a `ChangeList`, because readers share the row.
     fn has_live_note(&self, row: &Arc<KvRow>) -> bool {
         has_creation_note(row)
             && self
@@ -510,7 +517,8 @@ impl HistoryTables {
         self.put_back(prefix, &moved_rows, moved_lists);
     }
 
-    /// Removes the rule for `prefix` with its group, and keeps the rule's `floor` as a gap.
+    /// Removes the retention rule for `prefix`, and remembers that the history under `prefix` may
+    /// be incomplete up to the index `floor`.
     fn remove_rule(&mut self, prefix: &Key, floor: Index) {
         Arc::make_mut(&mut self.groups).retain(|group| group.rule.prefix != *prefix);
         self.add_gap(prefix.clone(), floor);
@@ -537,8 +545,8 @@ impl HistoryTables {
         }
     }
 
-    /// Removes and returns the lists of the keys that match `target` and fall under the rule for
-    /// `rule_prefix`.
+    /// Removes and returns the change lists of the keys that match `target` and fall under the
+    /// retention rule for `rule_prefix`.
     fn take_lists(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<ChangeList> {
         let lists: Vec<ChangeList> = self
             .lists(target)
@@ -554,8 +562,9 @@ impl HistoryTables {
         lists
     }
 
-    /// Removes and returns the rows with live creation notes that match `target` and fall under the
-    /// rule for `rule_prefix`.
+    /// Like `take_lists`, but for keys whose history is stored in their own row. Removes from the
+    /// history those that match `target` and fall under the retention rule for `rule_prefix`, and
+    /// returns their rows.
     fn take_noted_rows(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &rule_prefix.0) {
@@ -567,9 +576,9 @@ impl HistoryTables {
         rows
     }
 
-    /// Keeps the `floor` of a removed rule, so that the history under `prefix` does not appear to
-    /// be complete. If there are too many gaps, the two oldest are merged into one that covers all
-    /// keys.
+    /// Records that the history under `prefix` may be incomplete up to the index `floor`. The
+    /// retention rule that held this information is being removed. If there are too many such
+    /// records, the two oldest are merged into one that covers all keys.
     fn add_gap(&mut self, prefix: Key, floor: Index) {
         let gaps = Arc::make_mut(&mut self.gaps);
         gaps.push((prefix, floor));
@@ -753,7 +762,8 @@ fn trim_changes(changes: &mut Changes, changes_max: usize) {
         .take_while(|change| change.is_quick)
         .count();
     if quick_count > QUICK_KEPT {
-        // The burst was trimmed after each earlier change, so only one change has to go.
+        // Of a series of quick changes to a key, only the first and the newest `QUICK_KEPT` are
+        // kept. This function runs after each change, so there is only one change too many.
         let oldest_kept = changes.len() - QUICK_KEPT;
         changes.remove(oldest_kept - 1);
     }
@@ -764,7 +774,8 @@ fn keep_newest(changes: &mut Changes, changes_max: usize) {
     changes.drain(..changes.len().saturating_sub(changes_max));
 }
 
-/// True if `row` has a creation note, even one that the history has dropped (see `has_live_note`).
+/// True if `row` stores the time and author of the write that created its key. The row keeps them
+/// even after the history has dropped that write, which `has_live_note` detects.
 fn has_creation_note(row: &KvRow) -> bool {
     row.creation.0.get().is_some()
 }

@@ -24,8 +24,10 @@ use crate::store::Tables;
 pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 /// A list of versions is cut off before the total size of its values exceeds this limit.
 const VALUES_BYTES_MAX: usize = 16 << 20;
-/// The placeholder for a version's value until the next change, or the key's current row, supplies
-/// it. If the history has dropped that change, the value is reported as unavailable.
+/// The placeholder for a version whose value has not been found yet. Each recorded change stores
+/// the value that it overwrote, so a version's value comes from the key's next change, or else from
+/// its current row. If the history has dropped that next change, the placeholder remains, and the
+/// value is reported as unavailable.
 const VALUE_UNKNOWN: PreviousState = PreviousState::Purged;
 
 /// A search for at most `limit` versions whose index is between `after` and `before`, exclusive.

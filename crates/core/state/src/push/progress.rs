@@ -134,8 +134,11 @@ pub enum TargetVersion {
 }
 
 impl TargetVersion {
-    /// Returns the version to wait for after a write of `keys` keys at `index`, of which `intact`
-    /// are still unchanged.
+    /// Returns what a node must report in order to count as having synced a write of `keys` keys at
+    /// `index`. `intact` is the number of those keys that no later write has changed.
+    ///
+    /// If all are intact, a node that read the keys at a later index has the written values too.
+    /// Otherwise, the node must have read them at exactly `index`.
     pub fn written(Written { index, keys }: Written, intact: u64) -> TargetVersion {
         if intact < keys {
             TargetVersion::Replaced(Index(index))
@@ -158,7 +161,9 @@ impl TargetVersion {
                 let is_running = |id: &u64| running.contains(&Index(*id));
                 has_all_changes && version.pushes.iter().all(is_running)
             }
-            // Neither a later write nor a rollout may have changed the values that the node has.
+            // The node must have read the keys at exactly `index`, because later writes replaced
+            // some values. It must also use no values from a rollout, which would override the keys
+            // that it read.
             TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
         }

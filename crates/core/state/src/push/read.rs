@@ -90,9 +90,12 @@ impl OriginProof {
         }
     }
 
-    /// Returns the origin of the separately fetched `rows`, or the default value ("unknown") if
-    /// they begin with a different key than this proof. This spot check misses a restore that
-    /// leaves the first key as it was.
+    /// Returns which cluster `rows` come from, and when that cluster was last restored or
+    /// recovered.
+    ///
+    /// `rows` and `self` are the answers to two queries, and a restore may have happened between
+    /// them. So if they disagree on the first key, this returns the default value, which means
+    /// "unknown". This check misses a restore that leaves the first key as it was.
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(key_and_create_index) == self.first {
             self.origin.clone()
@@ -168,8 +171,8 @@ pub(crate) fn answer(
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
     // `floor` keeps a blocking query's index from going backwards when old rollouts are removed.
-    // The queries that report only `floor` cannot block, because it does not rise with their
-    // result.
+    // `Intact`, `Origin` and `Followers` report `floor` alone as their index. Do not use them as
+    // blocking queries, because a change to their result would not wake them.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {

@@ -107,11 +107,12 @@ pub struct Rollout {
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
     /// The nodes that were given the new values, by lower-case name, each with the services that it
-    /// ran at that time. If one of those disappears, the values may have broken it, so the rollout
-    /// stops.
+    /// ran at that time. If one of those services disappears, the values may have broken it, so the
+    /// rollout stops.
     ///
-    /// The selected nodes come first. The write to the KV store adds all other live nodes that sync
-    /// a changed key, and the end of the rollout empties the map.
+    /// At first, the map has only the nodes that were chosen to try the values early. The write to
+    /// the KV store adds all other live nodes that sync a changed key, and the end of the rollout
+    /// empties the map.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
     /// The prefix that a caller must be allowed to read in order to see a node's error message,
@@ -218,11 +219,12 @@ impl Rollout {
         followers
     }
 
-    /// Describes `node` with its synced prefixes that contain one of the rollout's keys.
+    /// Describes `node`, with the key prefixes that it syncs and that contain one of the rollout's
+    /// keys.
     ///
-    /// A node that was sent the new values may have stopped syncing, and would count as up to date
-    /// without any prefix. `fallback` is then listed instead, so that its missing report is
-    /// noticed.
+    /// A node that was sent the new values may have stopped syncing since. It then has no such
+    /// prefix, and would count as up to date. To prevent that, the caller can pass a prefix as
+    /// `fallback`, for which the node is then expected to report.
     fn follower(
         &self,
         catalog: &CatalogTables,

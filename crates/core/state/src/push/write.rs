@@ -541,8 +541,9 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     // The keys must still be as the rollout has written them. Otherwise, restoring the old values
     // would overwrite an unrelated write.
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
-        // If the conflict is also the `cause`, mention it once. The message is replicated state,
-        // so below the log format `LEVEL_SAFETY` it keeps the repetition of older versions.
+        // `conflict` says which key an unrelated write has changed. If that is also why the rollout
+        // stops (`cause`), say it only once. Older versions of Tribune say it twice, and all
+        // servers must store the same message, so this needs the log format `LEVEL_SAFETY`.
         let error = if conflict == cause && writer.tables.has_safety_rules() {
             format!("{cause}, so it is not undone")
         } else {

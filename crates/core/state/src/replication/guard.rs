@@ -105,8 +105,9 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    // Unguarded streams count too. They accept ordinary writes for replication from older versions
-    // of Tribune, but replication does not send `Adopt`.
+    // Check all replicated rows, even those that accept ordinary writes. Such writes are allowed
+    // only because older versions of Tribune replicate with them, and that reason does not apply to
+    // `Adopt`.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
@@ -213,8 +214,9 @@ impl CopiedPrefix<'_> {
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // A recursive delete that matches no key cleans up nothing, so refuse it like any other
-        // write under the copied prefix. `rows.all` below would allow it.
+        // The keys under `self.prefix` are replicated from another datacenter, and are read-only
+        // except for deleting leftover local keys. A recursive delete that matches no key removes
+        // no leftovers, so the exception does not apply. `rows.all` below would allow it.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

@@ -34,8 +34,9 @@ impl EpochIndex {
     }
 }
 
-/// Selects the era, which is the low 32 bits of an epoch id. The high 32 bits tell the epochs of
-/// one era apart.
+/// The bits of an epoch id that identify its `Era`, which is the period between two restores or
+/// recoveries of a cluster. Each election begins a new epoch within the era, and the high 32 bits
+/// tell those epochs apart.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// A period in a cluster's history. It begins when the cluster is created, restored from a backup
@@ -48,7 +49,9 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// Returns the single id under which the old epochs of this era are merged to save space.
+    /// Returns the id that the old parts of this `Era` share. Each election begins a new part of
+    /// the log (an epoch) with an id of its own. To save space, the oldest epochs are later merged
+    /// under this one id.
     pub(super) fn folded_epoch(self) -> u64 {
         let high_bits_all_ones = !ERA_MASK;
         high_bits_all_ones | self.0
@@ -90,20 +93,24 @@ pub struct VersionVector(pub SortedMap<u64, Index>);
 impl VersionVector {
     /// True if this version vector includes `write`.
     ///
-    /// If the write's epoch has been folded, in `write` or in this vector, only the era and the
-    /// index are compared. That can be wrong if servers were restarted from old disk images and
-    /// reused the index. ADR 34 in `docs/adr` accepts this risk for such old writes.
+    /// A write is identified by its index and its epoch, the part of the log that one leader wrote.
+    /// To save space, the old epochs between two restores or recoveries are merged, and a write in
+    /// them is recognized by its index alone. That can be wrong if servers were restarted from old
+    /// disk images and reused the index. ADR 34 in `docs/adr` accepts this risk for such old
+    /// writes.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // The write's exact epoch is forgotten, so accept any epoch of the same era.
+            // The write is so old that, to save space, its id does not say which leader made it. It
+            // names only the era, the period between two restores or recoveries. Count the write as
+            // seen if this vector has reached its index anywhere in that era.
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
-        // The entry of another epoch would prove nothing, because its leader may have lost the
-        // write and reused the index. But the write's epoch may have been merged into
-        // `folded_epoch`.
+        // Look up the write's own epoch (the part of the log that one leader wrote), because
+        // another leader may have lost the write and reused its index. Also look up `folded_epoch`,
+        // the id under which old epochs are stored together to save space.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 
@@ -220,8 +227,9 @@ impl Lineage {
         }
     }
 
-    /// Shrinks the version vectors, by removing each epoch whose writes are already covered by the
-    /// entry for its era's folded epoch.
+    /// Removes redundant entries from the version vectors. Each entry is for one leader's part of
+    /// the log (an epoch), but old epochs are later merged into a shared entry. An epoch's own
+    /// entry is redundant once the shared one has reached the same index.
     pub(super) fn forget_folded_epochs(&mut self) {
         for vector in self.0.values_mut() {
             vector.forget_folded_epochs();

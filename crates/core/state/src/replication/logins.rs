@@ -37,14 +37,16 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // A secondary that was restored from the primary's backup lists the primary's eras among its
-    // own. Rule out the primary's current era, or its tokens would count as issued here.
+    // This datacenter issued the token if it was created in one of our eras (periods of a log
+    // between restores or recoveries). But a secondary that was restored from the primary's backup
+    // also lists the primary's eras as its own. So exclude the era from which we are replicating,
+    // or tokens that the primary creates would count as issued here.
     let own_epochs = &copies.lines.of(RowFamily::Access).epochs;
     !is_in_current_era_of_primary(copies, created) && own_epochs.has_era(created.era())
 }
 
-/// True if this datacenter replicates ACL objects, and `write` is from the era that the replication
-/// has reached in the primary's log.
+/// True if this datacenter replicates ACL objects, and `write` belongs to the era of the primary's
+/// log that we are reading. An era is the period between two restores or recoveries.
 fn is_in_current_era_of_primary(copies: &CopyTables, write: EpochIndex) -> bool {
     let acl_replication = copies.streams.get(&CopyScope::Access);
     let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
@@ -174,7 +176,8 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
         // Zero means that the row has not diverged: the operator has just resolved the conflict.
         branch: 0,
     };
-    // The stored version applies until a write after `stored_at` changes the token.
+    // `version` overrides the token's local indexes as the record of where it was created and last
+    // changed. Storing the current index with it lets `with_version` notice a later local write.
     let stored_at = index;
     copies.versions.insert(row.id(), (version, stored_at));
 }
@@ -200,8 +203,9 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
-            // A stored version applies only while neither of the token's two indexes is above
-            // `stored_at`. Both come from the backup, so take the higher one.
+            // `with_version` assumes that a token was written locally if its create or modify index
+            // is above `stored_at`, and then ignores all or part of `version`. Both indexes come
+            // from the backup, so take the higher one.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

@@ -90,13 +90,15 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
 
 /// How far the asking datacenter has got, compared with this server.
 enum Progress {
-    /// It has all changes, and needs no new position.
+    /// The asking datacenter has all changes, and the position that it has reached in this
+    /// cluster's log needs no update.
     UpToDate,
     /// It lacks the changes to these rows. If there are none, it only needs a new position.
     Lacks(SortedMap<RowId, Index>),
-    /// Another server of this cluster has sent it writes that this one has not applied yet, so the
-    /// query keeps waiting. If it times out, the reply has all of this server's older rows. That is
-    /// harmless, because the asking datacenter ignores writes that it has already seen.
+    /// The asking datacenter has received writes from another server of this cluster, and this
+    /// server has not applied them yet. So the query keeps waiting. If it times out, the reply has
+    /// all rows in this server's outdated state. That is harmless, because the asking datacenter
+    /// ignores writes that it has already seen.
     Ahead,
     /// What it lacks is not known, so it gets all rows.
     Unknown,
@@ -139,12 +141,13 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     }
 }
 
-/// Returns the index of the latest write to the rows of `family`, up to which this datacenter's
-/// lineage names its own writes.
+/// Returns the index of the latest write to the rows of `family`. This datacenter tells others that
+/// its own writes reach up to this index.
 ///
-/// The last log entry would not do for that, because it can be the empty entry of a new Raft
-/// leader. That entry appears to belong to the previous epoch until a later one records the new
-/// epoch's id, so the same index could be reported under two ids.
+/// Writes are reported with the id of their epoch, the part of the log that one leader wrote. The
+/// last log entry is unsuitable, because it can be a new leader's empty first entry. That entry
+/// seems to belong to the previous epoch until the new id is recorded, so one index could be
+/// reported under two ids.
 fn last_write_index(view: &View, family: RowFamily) -> Index {
     let tables = view.copies();
     let last_change = tables.lines.of(family).log.last;
@@ -301,8 +304,8 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
 /// Adds all rows in `scope` to the reply `changes`, along with the recent deletions.
 ///
 /// For a KV prefix, the reply also says where old values were erased and where their history is
-/// turned off, because the asking datacenter must do the same. Partial replies do not need that:
-/// after such a command, the next request is answered with all rows.
+/// turned off, because the asking datacenter must do the same. Partial replies do not need this
+/// information, because the first request after either change is answered with all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;

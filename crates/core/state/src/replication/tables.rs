@@ -321,8 +321,10 @@ impl CopyTables {
     /// Returns the ids of this datacenter's epochs from `index` on, newest first. The feed of
     /// changes uses them to detect that a client agent has seen writes that were later lost.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // The epochs of the keys are enough. Configuration entries begin a new epoch whenever keys
-        // do. ACL objects can begin one on their own, in a restore, but are not streamed to agents.
+        // An epoch is a part of the log that begins with an election, a restore or a recovery.
+        // Keys, configuration entries and ACL objects each have a list of epochs, but only that of
+        // the keys is needed here. Configuration entries begin a new epoch whenever keys do, and
+        // ACL objects are not streamed to agents.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -379,9 +381,10 @@ impl CopyTables {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
-                // The deletion was replicated, possibly from a former primary, and its exact write
-                // was not recorded. So it counts as unseen unless `source` includes all writes that
-                // this datacenter has replicated.
+                // This datacenter replicated the deletion, and did not record which write made it.
+                // So the other datacenter is known to have seen the deletion only if it has seen
+                // every write to configuration entries that we have replicated (`source` lists what
+                // it has seen).
                 let replicated_writes = self.learned.within(&CopyScope::Entries);
                 !source.covers(&replicated_writes)
             }

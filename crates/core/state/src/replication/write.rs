@@ -367,8 +367,9 @@ fn apply_changes<'a>(
 
     let has_lineage_changed = merge_lineage(writer, learned);
 
-    // A third datacenter may in turn replicate from us. It gets changed keys from this server's
-    // buffer of recent changes, which includes replicated ones, so keys need nothing more.
+    // A third datacenter may in turn replicate from us. Our list of recent changes to ACL objects
+    // and configuration entries omits replicated writes, so that datacenter must fetch all those
+    // rows again. Changed keys come from another buffer, which includes replicated writes.
     let family = scope.family();
     if family != RowFamily::Keys && (has_changed || has_lineage_changed) {
         require_full_fetch(writer, family);
@@ -411,8 +412,9 @@ fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool 
     let Some(learned) = learned else {
         return false;
     };
-    // Do not set the mark while the lineage is empty. That is the state that older versions of
-    // Tribune leave behind, and it is read as "all ACL objects here came from the primary". Objects
+    // `learned` lists the primary's writes that this datacenter has seen. While it is empty, do not
+    // mark the ACL tables as a replica. Older versions of Tribune leave a marked replica with an
+    // empty list, so that state is read as "all ACL objects here came from the primary". Objects
     // that were created here would then pass for replicas.
     //
     // Servers from before `LEVEL_DELETIONS` lack this check, and all must apply an entry alike.
@@ -439,7 +441,9 @@ fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochInd
         return false;
     }
 
-    // Plans that are under way were computed without this token, so reject their remaining parts.
+    // Replication compares the primary's rows with ours, and stores the differences in one or more
+    // log entries. A comparison from before this token was stored is outdated. Raise the revision,
+    // so that its remaining entries are rejected.
     stream.revision = index;
     stream.next_part = None;
     change_row(writer, &RowChange::Put(token.row.clone(), token.version));
@@ -584,15 +588,21 @@ fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     );
 }
 
-/// True if an intention that is deleted now is recorded as this datacenter's own write, and not as
-/// a replicated one. The record later tells whether another datacenter has seen the deletion.
+/// Decides how to record an intention that is deleted while storing another datacenter's
+/// configuration entries. Returns true to record the deletion as this datacenter's own write, and
+/// false to record it as a replicated one.
+///
+/// `has_unseen_deletion` uses the record, so that a datacenter that has missed the deletion does
+/// not bring the intention back.
 fn deletions_count_as_own(writer: &Writer<'_>) -> bool {
     match writer.tables.copies.streams.get(&CopyScope::Entries) {
-        // The writes of a source that shares no history with us are not tracked, so only our own
-        // log entry can identify the deletion.
+        // If the source datacenter shares no history with us, we do not track its writes. The
+        // deletion of an intention then cannot be attributed to one of them, so it counts as ours.
         Some(stream) => stream.is_foreign,
-        // Entries are not replicated here, so an operator is adopting a secondary's entry. Older
-        // versions of Tribune do not count its deletions as local, and all servers must agree.
+        // This datacenter does not replicate configuration entries, so an operator must be settling
+        // a conflict by writing a secondary's entry here. Intentions that this write removes count
+        // as deleted by us. Older versions of Tribune count them as replicated, and all servers
+        // must agree, so this depends on the log format.
         None => writer.tables.system.level >= LEVEL_ADOPTED_DELETIONS,
     }
 }

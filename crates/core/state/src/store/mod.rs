@@ -164,7 +164,8 @@ pub struct AppliedEntry {
 struct StateBefore {
     /// `None` if the command cannot change the catalog.
     catalog: Option<catalog::CatalogTables>,
-    /// All tables, or `None` if the journal expects no change to configuration entries or CA roots.
+    /// A clone of all tables from before the command, used to find the changes to configuration
+    /// entries and CA roots. `None` for the kinds of command that do not write those.
     mesh: Option<Box<Tables>>,
 }
 
@@ -496,9 +497,9 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // Dates mislead if the wall clock has jumped, so with an age clock the KV history finds its
-        // oldest values by index. Switch it to that order, in case this command has just enabled
-        // the age clock or restored a backup.
+        // Once the cluster measures ages by its own running time, the KV history must not depend on
+        // the wall clock, which can jump. So make it find its oldest values by log index. The
+        // current command may have just begun that measuring, or restored a backup.
         tables.history.order_by_index();
     }
     if !tables.history.has_begun() {

@@ -264,9 +264,10 @@ impl<D: Disk> Wal<D> {
 
     /// Makes the result of crash recovery durable, so that the next start finds the same state.
     ///
-    /// A reset frame is due if the server crashed after saving a snapshot from the leader, but
-    /// before discarding its outdated entries. Afterwards the log is empty or ends with a closing
-    /// frame.
+    /// The server may have crashed after saving a snapshot from the leader, but before discarding
+    /// the log entries that the snapshot replaces. In that case (`reset_due`), this first writes a
+    /// record that discards them. When this function returns, the log is empty or ends with a
+    /// closing frame, an empty record that proves the preceding data durable.
     fn persist_recovery(&mut self) -> Result<(), AppendError> {
         if self.state.reset_due {
             self.write_frame(&self.empty_frame(FLAG_CLOSING | FLAG_RESET))?;
@@ -392,8 +393,9 @@ impl<D: Disk> Wal<D> {
         } else {
             frame_bytes + FRAME_HEADER_BYTES as u64
         };
-        // The ballast is normally created when the log is idle. A busy log may never be idle, so
-        // also create the ballast before the log first needs another segment.
+        // The ballast is a file that reserves disk space, which the log can free when the disk is
+        // full. It is normally created when the log is idle, but a busy log may never be idle. So
+        // also create it here, before a new log file takes more space.
         if self.ballast.is_due() && !self.state.segments.has_room(needed_bytes) {
             self.ballast
                 .restore(&mut self.disk)

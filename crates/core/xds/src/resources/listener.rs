@@ -501,12 +501,12 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     prefixes
 }
 
-/// Returns the name prefix of the further listeners that a deregistered proxy closes, so that it
-/// stops accepting incoming calls.
+/// Returns the name prefix of the listeners that a deregistered proxy closes in addition to its
+/// inbound ones, so that it stops accepting incoming calls.
 ///
-/// A proxy with a service identity, such as a sidecar, closes the listeners for its exposed HTTP
-/// paths, but keeps those for its upstreams. A proxy without one closes all listeners. That
-/// includes an ingress gateway, whose partial plan is empty.
+/// If `plan` lists a service identity, as for a sidecar, the proxy closes the listeners for its
+/// exposed HTTP paths, but keeps those for its upstreams. Otherwise it closes all listeners. That
+/// includes an ingress gateway whose ACL token was revoked, because its `plan` is empty.
 fn prefix_to_close_when_draining(plan: &Plan) -> String {
     if plan.identities.is_empty() {
         // The empty prefix matches the name of every listener.
@@ -520,7 +520,9 @@ fn prefix_to_close_when_draining(plan: &Plan) -> String {
 fn label(listener: &Listener) -> String {
     let site = match listener.sites.first() {
         Some(site) if !selects_site_by_sni(listener) => site,
-        // The listener has no site, or is a terminating gateway's, and serves several alike.
+        // A listener is normally named after the service behind it (its `site`). Use a fixed name
+        // if it has none, or if it chooses its service by TLS server name, as a terminating gateway
+        // does.
         _ => return "default".to_owned(),
     };
     match listener.role {

@@ -62,8 +62,9 @@ pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let respelled_secrets = file_secrets(target, &with_dot_segment);
     for (secret, respelled_secret) in secrets.zip(respelled_secrets) {
         let mut resource = Resource::from(secret.packed());
-        // Both forms of the secret get the same version, so that Envoy counts as up to date with
-        // either one.
+        // `respelled_secret` names the same files by different paths, so that Envoy reads them
+        // again on a retry. Give it the version of `secret`, so that Envoy counts as up to date
+        // with either one.
         let respelled = Resource {
             version: resource.version.clone(),
             ..Resource::from(respelled_secret.packed())

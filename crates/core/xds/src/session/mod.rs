@@ -62,7 +62,8 @@ pub enum Reaction {
 struct DueResources {
     resources: Resources,
     /// False if some resources are held back until the client has the Envoy clusters that they
-    /// refer to. A route table for which a gRPC client gets a preview does not count as held back.
+    /// refer to. A route table for a gRPC client does not count as held back, because that client
+    /// is first sent dummy routes that make it load the clusters.
     is_all_sendable: bool,
 }
 
@@ -390,8 +391,9 @@ impl Session {
         let mut due = Resources::new();
         let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
-            // A preview extends the client's current routes, so it can be built only if this stream
-            // has already sent a version of the route table.
+            // Before a gRPC client gets new routes, it may need a preview: its current route table
+            // plus dummy routes that make it load the new clusters. A preview can be built only if
+            // this stream has already sent a version of the route table.
             let has_sent_before = subscription.last_sent(name).is_some();
             let may_skip_preview = !has_sent_before || !self.needs_preview;
             let is_sent_ahead = is_grpc_route && may_skip_preview;
@@ -417,8 +419,9 @@ impl Session {
         }
     }
 
-    /// Adds to `due` a stand-in for each deleted resource that needs one, unless the client already
-    /// has that stand-in.
+    /// Adds substitutes to `due` for deleted resources that the client still needs, unless it
+    /// already has them. For example, Envoy accepts no cluster updates while it waits for the
+    /// endpoints of a deleted cluster, so it is sent an empty list of endpoints.
     fn add_stand_ins(
         &self,
         kind: ResourceType,
@@ -504,7 +507,8 @@ impl Session {
     /// rejection counts too, so that a bad list does not block other resources forever.
     fn has_endpoints(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         // If the cluster was briefly removed, the client may have been sent an empty endpoint list
-        // as a placeholder. That counts only if the real list is the same, and so will not be sent.
+        // as a placeholder. The client then still lacks the real endpoints, unless the real list is
+        // identical to the placeholder, and so will not be sent.
         let placeholder = self
             .held(Endpoints, cluster)
             .and_then(|held| held.resource.as_ref())

@@ -191,7 +191,9 @@ impl Subscription {
                 // in a response of its own, so that the client can accept the valid ones.
                 held.send_again();
             } else {
-                // The only resource was at fault, so send its simpler replacement, if it has one.
+                // The client has rejected a response with just one resource, so that resource is
+                // the cause. Send its `fallback` next, if it has one: a version without the parts
+                // that the client might reject.
                 let simpler = held
                     .resource
                     .as_ref()

@@ -46,7 +46,9 @@ const PICKS_MAX: usize = 4;
 /// `follow` builds the next snapshot from the catalog, and `select` picks an instance. A `Target`
 /// is an instance together with its statistics, which carry over from one snapshot to the next.
 ///
-/// Instances that are *away* are found in three steps:
+/// An instance can vanish from the catalog while its agent restarts, although it still works. If
+/// the service has no healthy instance left, such an instance is called *away*, and stays in use
+/// for a while. This takes three steps:
 /// 1. Each snapshot records which instances have a running agent (`record_agent_states`).
 /// 2. When no healthy instance is left, the caller looks up the `missing_nodes` in the catalog.
 /// 3. `follow` then keeps the `away_instances` in use until `away_until`.
@@ -163,8 +165,8 @@ impl Selection {
             target.agent = match has_agent_by_instance.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
-                // An instance that the catalog does not list is in use only if its agent has left
-                // the cluster, perhaps to restart.
+                // The catalog does not list this instance. The balancer has kept it only because
+                // its agent has left the cluster and may just be restarting.
                 None => AgentState::LeftGracefully,
             };
         }

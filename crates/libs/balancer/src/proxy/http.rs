@@ -131,8 +131,9 @@ impl Worker {
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            // A family is a group of a handler's backends that share their pools. These pools serve
-            // the balancer's own settings instead, and `routed` has those of the families.
+            // `current()` has the connection pools for the services in the balancer's own
+            // configuration, which belong to no `Family` (a group of backends that share
+            // connections). The pools of the families are in `routed`.
             let no_family = None;
             self.current().close_unused(no_family);
             self.routed.close_unused();
@@ -394,7 +395,8 @@ impl WaitingClient<'_> {
     /// It registers no waker, because the same task reads from the client's socket and is woken
     /// anyway.
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
-        // An HTTP/2 client has no such connection state. If it gives up, it resets its stream.
+        // Only an HTTP/1 connection is watched for a client that closes its sending side, so this
+        // is `None` for HTTP/2. An HTTP/2 client that gives up resets its stream.
         let http1_connection = interim.link();
         let closed = poll_fn(|_| {
             if let Some(exchange) = self.exchange.get()

@@ -132,7 +132,8 @@ fn handle_unknown_tags(
     // add authentication. Record it in `strays`, so that the routers that it may refer to answer
     // 503.
     let strays = options.take_unknown("middlewares");
-    // Leave an empty TCP section empty, or it would be declared and get an implicit service.
+    // If the instance has no `traefik.tcp` tags, `tcp` must stay empty. The caller would otherwise
+    // declare a default TCP service for the instance.
     if !tcp.is_empty() {
         tcp.strays.extend(strays.iter().cloned());
     }
@@ -232,7 +233,8 @@ impl<'a> Section<'a> {
     /// Adds an HTTP router without options, for an instance whose tags define no HTTP router.
     fn add_implicit_router(&mut self, reader: &Reader<'_>, name: &str) {
         let mut no_tags = Options::of_tags(reader, &[]);
-        // `take_below` only labels the empty set of options with the key that warnings will quote.
+        // The router gets no options, because `no_tags` is empty. `take_below` is called only to
+        // give it the tag prefix `http.routers.<name>`, which warnings about the router quote.
         let router = no_tags.take_below(&format!("http.routers.{name}"));
         self.routers.insert(name.to_owned(), router);
     }

@@ -32,7 +32,8 @@ const UNSUPPORTED_FOR_AUTH: [&str; 6] = [
     "preservelocationheader",
 ];
 
-/// The key of the tag that a set of options is named after, as opposed to the tags below it.
+/// `Options` looks up tags by the part of their key that follows a shared prefix, such as
+/// `ipstrategy`. The empty key finds the tag that ends at that prefix, as in `ipstrategy=true`.
 const OWN_KEY: &str = "";
 
 /// Reads the middleware `ipAllowList`, which admits only clients from the listed networks.

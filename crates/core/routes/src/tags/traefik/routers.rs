@@ -71,8 +71,10 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
     routes
 }
 
-/// Turns the routers with an unbounded rule into *guards*. A guard is a closed route that matches
-/// what any of the instance's `other_routes` matches, and answers 503 wherever it outranks them.
+/// Handles the routers in `unbounded`, whose rules seem to match every request because Tribune
+/// cannot evaluate them. Their middlewares may restrict access, and requests must not bypass those
+/// through the instance's `other_routes`. So each router becomes a *guard*: a route that matches
+/// the same requests as `other_routes`, and answers 503 where it has the higher priority.
 ///
 /// Several guards for one transport (such as HTTPS or TCP) would match the same requests, so only
 /// the one with the highest priority is kept. Without other routes there is nothing to guard. The
@@ -95,7 +97,9 @@ fn guard_routes(
             continue;
         }
 
-        // `route` is dropped, so the guard for its transport must cover its listeners too.
+        // `guards` keeps one route per transport, which answers 503 to requests that may need
+        // protection. `route` is dropped, so the kept route must also block such requests on the
+        // listeners of `route`.
         if let Some(guard) = guards.get_mut(&route.transport)
             && guard.listeners != route.listeners
         {
@@ -136,8 +140,9 @@ pub(super) fn default_rule(reader: &Reader<'_>) -> Result<String, Problem> {
 /// Reads the options that decide which requests a router matches: its rule, priority, entry points
 /// and `tls`. The route's middlewares and target are filled in later, by `complete`.
 ///
-/// Fails if the rule or the list of entry points is invalid, because it is then unknown which
-/// requests should get a 503. Other invalid options only close the route.
+/// An invalid option usually makes the route answer 503, so that its requests do not reach a less
+/// protected route. If the rule or the list of entry points is invalid, those requests are unknown,
+/// and this function fails instead.
 fn read_matching(
     reader: &Reader<'_>,
     protocol: Protocol,

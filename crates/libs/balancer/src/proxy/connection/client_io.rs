@@ -159,11 +159,12 @@ impl ClientIo {
                 .half_close_timer
                 .get_or_insert_with(|| Box::pin(sleep(wait)));
             ready!(timer.as_mut().poll(context));
-            // An expiry during a blocked write does not count, because the client is then slow,
-            // and not the instance.
+            // The timer limits how long the instance may stay silent. If a write to the client is
+            // blocked, the delay is the client's fault, so just restart the timer.
             if !self.is_write_blocked() {
                 if self.is_half_close_passed_on() {
-                    // The instance has been silent for both waits, so give up on its response.
+                    // The instance has stayed silent both before and after it was told that the
+                    // client closed its sending side. Give up on its response.
                     break;
                 }
                 self.pass_half_close_on();

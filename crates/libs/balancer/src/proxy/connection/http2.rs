@@ -136,7 +136,8 @@ fn reading_pause(
     if client.pause_limit.limiter.is_full() {
         return None;
     }
-    // The proxy cannot see the client program's reads, so assume none since the last delivery.
+    // The proxy cannot see when the client program reads from its socket. So count the client as
+    // not reading since the proxy last saw data that had yet to reach the client's kernel.
     Some(since_shutdown - last_undelivered_at.get())
 }
 

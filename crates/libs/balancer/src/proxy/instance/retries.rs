@@ -90,7 +90,9 @@ impl Delivery<'_> {
                     (Some(target), Some(Connection::Http1(connection)))
                 }
                 unusable => {
-                    // Close a logged-in connection that a retry or an HTTP/2 request cannot use.
+                    // Close the connection, if any, on which this client has logged in to an
+                    // instance with NTLM or Negotiate. It is an HTTP/1 connection, so an HTTP/2
+                    // request cannot use it, and a retry should go to another instance.
                     drop(unusable);
                     let target = self.select(&selection, &attempts.tried, last_result.as_deref());
                     (target, None)
@@ -108,8 +110,9 @@ impl Delivery<'_> {
                 // Release the previous attempt's response before the next attempt starts.
                 drop(last_result.take());
                 request.body_mut().restart();
-                // Without a policy, an instance is tried again only after it has turned an HTTP/2
-                // stream away, and that retry is not delayed.
+                // Back off before trying the same instance again, but only if the route has a retry
+                // policy. Without one, an instance is tried again only after it has turned an
+                // HTTP/2 stream away.
                 if policy.is_some() && attempts.tried.contains(&target.instance.id) {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
                 }

@@ -98,8 +98,8 @@ impl Backend {
     /// Creates a backend for the service `name` that shares its settings and connections with the
     /// other backends in `family`. Supply its instances with [`Backend::replace`].
     pub fn member(family: &Arc<Family>, name: &str) -> Backend {
-        // `create` does not register the service in the family's rules, so nobody is asked to look
-        // it up in the catalog.
+        // The caller supplies this backend's instances, so they must not be looked up in the
+        // catalog. `create` builds the service without registering it for such lookups.
         let service = family.rules.services.create(name);
         let is_chosen_by_host = false;
         let instances = Instances::of(&service, is_chosen_by_host);
@@ -179,8 +179,9 @@ impl Backend {
 }
 
 impl Family {
-    /// Creates an empty family, to which `Backend::member` adds backends. `own_place` is not a real
-    /// instance, and only gives the node, the zone and the region of this machine.
+    /// Creates a `Family`, a group of backends that share their settings and connections. It is
+    /// empty until `Backend::member` adds backends. `own_place` is not a real instance, and only
+    /// gives the node, the zone and the region of this machine.
     ///
     /// If `settings.service` is `*`, a request outside the service mesh ignores its backend's
     /// instances, and goes to the service that its host name selects. The returned channel yields
@@ -206,9 +207,9 @@ impl Family {
         Ok((family, needed_services))
     }
 
-    /// After a reload, copies the instances that the `earlier` family has looked up in the catalog,
-    /// so that requests can be served until the catalog has been read again. A service is skipped
-    /// if its tags, filter or datacenter have changed.
+    /// After a reload, takes over the instances that were looked up in the catalog for `earlier`,
+    /// the group of backends that this one replaces. Requests can thus be served until the catalog
+    /// has been read again. A service is skipped if its tags, filter or datacenter have changed.
     ///
     /// Instances from `Backend::replace` are not copied, so the caller must supply those again.
     pub fn inherit(&self, earlier: &Family) {
