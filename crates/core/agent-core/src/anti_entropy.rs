@@ -115,7 +115,8 @@ struct Reading {
 enum ReadPurpose {
     /// To compare all of the agent's registrations with the catalog.
     FullSync,
-    /// To skip the queued changes that the catalog already has.
+    /// To compare the queued changes with the catalog before writing them, so that those which the
+    /// catalog already has can be skipped.
     BeforeWrite,
 }
 
@@ -190,8 +191,11 @@ impl AntiEntropy {
         sent.or(self.queue.first_key_value().map(|(position, _)| *position))
     }
 
-    /// True if the next write must wait for a read of the catalog. During a conflict over the node
-    /// name, that read ends by pausing the writes.
+    /// True if the agent must read the catalog before its next write.
+    ///
+    /// This includes the time in which another agent uses this node's name, because a write would
+    /// overwrite that agent's rows. The code that handles the result of the read sees the name
+    /// conflict, and pauses the writes.
     fn must_read_before_write(&self) -> bool {
         self.reads_first || self.name_holder.is_some()
     }
@@ -493,7 +497,8 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
 
     let sync = &mut state.sync;
     if !is_full {
-        // A read before a write serves to skip queued items, and not to find new differences.
+        // The catalog was read only to find out which queued changes still need to be written. So
+        // ignore differences in services and checks that are not queued.
         differs.retain(|item| sync.is_queued(item));
     }
     // These items are written even if the catalog looks correct, because the read may be outdated.

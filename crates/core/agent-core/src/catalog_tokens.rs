@@ -33,8 +33,9 @@ const DOUBLINGS_MAX: u32 = 16;
 /// agent has to poll, because nothing notifies it when an ACL policy is fixed.
 const REPEAT_PAUSE: Duration = Duration::from_secs(4);
 const REPEAT_JITTER: Duration = Duration::from_secs(1);
-/// One round of repeats covers at most this many denied services and checks, to limit the load on
-/// the servers. The others get their turn in later rounds.
+/// The agent periodically retries the catalog writes that ACLs have denied. One round retries at
+/// most this many services and checks, to limit the load on the servers. The others get their turn
+/// in later rounds.
 const REPEATED_ITEMS_MAX: usize = 16;
 
 /// The tokens for writes to the catalog.
@@ -53,10 +54,11 @@ pub(crate) struct SyncTokens {
     /// The services, checks or node whose catalog writes the servers deny for lack of ACL
     /// permissions. The catalog keeps its previous version of them.
     pub denied: SortedSet<Item>,
-    /// Those of the `denied` items that are queued or being written as a periodic repeat. If a
-    /// repeat is denied too, the agent does not log the denial again.
+    /// The members of `denied` whose catalog write is being retried right now by the periodic
+    /// timer. If ACLs deny the retry too, the agent does not log the denial again.
     pub repeated: SortedSet<Item>,
-    /// The last item in the previous round of repeats. The next round starts after it.
+    /// Catalog writes that ACLs have denied are retried in rounds, a few at a time. This is the
+    /// service, check or node that was retried last. The next round starts after it.
     pub last_repeated: Option<Item>,
     /// How many full syncs were scheduled early because ACLs denied a write. Each one doubles the
     /// wait before the next. The count is reset only when a successful write empties `denied`, or
@@ -201,9 +203,10 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
 /// Records that ACLs denied a catalog write that contained only `item` (the node, a service or a
 /// check), and schedules a repeat and an early full sync.
 pub(crate) fn note_denied(state: &mut State, item: &Item) {
-    // A denied write is not repeated if it had no token and was not for a registered service or
-    // check. An agent may deliberately run without a token, and let the servers maintain its node
-    // in the catalog.
+    // Retry a denied write periodically, because an operator may fix the ACL policy. But an agent
+    // may deliberately run without a token, and let the servers maintain its node in the catalog.
+    // So a write without a token is retried only if it is for a service or check that is registered
+    // with this agent.
     let has_token = !state.tokens.of_write.is_anonymous();
     if has_token || is_registered(state, item) {
         state.tokens.denied.insert(item.clone());

@@ -162,8 +162,8 @@ impl AgentCore {
     /// removed from disk. With a fresh timestamp, the next start would take those results for
     /// recent and restore them.
     pub fn may_write_heartbeat(&self) -> bool {
-        // The agent's first save replaces the whole file and leaves the outdated check results out,
-        // so one successful save is enough.
+        // The outdated check results are gone from disk once the agent has saved its state
+        // successfully, because the first save after a start rewrites the whole file without them.
         let is_rewritten = self.state.journal.saved > 0;
         self.downtime == Downtime::Brief || is_rewritten
     }
@@ -355,9 +355,10 @@ impl AgentCore {
         };
         let changes_catalog = state.sync.touches != catalog_changes_before;
         if waits_for_catalog || changes_catalog {
-            // The client expects to find its change in the catalog after the reply, so end any
-            // pause of catalog writes. If another agent has our node name, the read before the
-            // write pauses them again.
+            // The agent pauses its catalog writes after a failure. End that pause, because the
+            // client expects to find its change in the catalog after the reply. This is safe even
+            // if another agent has our node name: this agent then reads the catalog before writing,
+            // and pauses again.
             state.sync.is_held = false;
             waiting.catalog_position = Some(state.sync.last_position);
         }

@@ -177,7 +177,8 @@ fn ready_check_in_service(
         Err(error @ RequestError::Invalid(_)) => return Err(with_check_id(error)),
         other => other,
     };
-    // `validate_status` accepts every check from a file, so this error needs no `with_check_id`.
+    // `with_check_id` adds the check's id only to errors about configuration files. It is not
+    // needed here, because `validate_status` never rejects a check from a file.
     if validate_status(&check, origin).is_err() {
         return Err(RequestError::Invalid(
             messages::BAD_STATUS_IN_SERVICE.to_owned(),
@@ -334,8 +335,9 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
 
     save_definition(&mut state.journal, &ready, origin, old);
 
-    // An eager check, which has no target but its service's port, starts over even if its
-    // definition is the same. A new registration may mean that the service has restarted.
+    // A check that names no target and just connects to its service's port (`is_eager`) is
+    // restarted even if its definition is the same. The new registration may mean that the service
+    // has restarted, so the last result may be outdated.
     let is_unchanged = old.is_some_and(|old| {
         old.plan == ready.plan && old.persisted.service == service_id && !old.is_eager()
     });

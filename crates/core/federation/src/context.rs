@@ -261,8 +261,10 @@ impl<'a> ServerContext<'a> {
         scope: &CopyScope,
         new_ownership: &Ownership,
     ) -> Option<StreamSettings> {
-        // A former primary holds all tokens, and keeps that set complete whatever its settings say.
-        // Ask `new_ownership`, because the Raft state does not show a demotion that is under way.
+        // A former primary goes on replicating all ACL tokens, whatever its settings say. Take
+        // `was_primary` from `new_ownership` rather than from the Raft state, because this
+        // datacenter may be losing the primary role right now, and the Raft state would not show
+        // that yet.
         let follows_acl_settings = *scope == CopyScope::Access && !new_ownership.was_primary;
         if follows_acl_settings && self.has_own_tokens() {
             return None;

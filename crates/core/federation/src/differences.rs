@@ -144,8 +144,9 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     if !was_primary || !is_source_foreign {
         return false;
     }
-    // If this datacenter has ever recorded a history of writes while replicating this data, an
-    // older version of Tribune cannot be why the histories share no write.
+    // Older versions of Tribune do not record which writes they have replicated. If this datacenter
+    // has such a record for this data, then an older version is not the reason why it fails to
+    // recognize the primary.
     if copies.has_learned(scope) {
         return false;
     }
@@ -202,8 +203,9 @@ pub fn list(
             };
             let state = match conflict.kind {
                 ConflictKind::OnlyHere => "only in the copy",
-                // A foreign source's rows are not copied. Any other source's row is missing here
-                // because it was deleted here.
+                // Only the source datacenter has this row. If the two datacenters have no past
+                // writes in common (`is_foreign`), the row was never replicated to us. Otherwise,
+                // it is missing because it was deleted here.
                 ConflictKind::OnlyThere if stream.is_foreign => "only in the source",
                 ConflictKind::OnlyThere => "deleted in the copy",
                 ConflictKind::Differs => "the copy keeps its version",

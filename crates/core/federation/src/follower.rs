@@ -203,8 +203,8 @@ pub struct Follower {
     /// Set on a Raft follower that has seen pending changes, to notice if the leader fails to store
     /// them. It is cleared once replication is up to date.
     leader_wait: Option<LeaderWait>,
-    /// The progress of the fallback for older versions of Tribune, or `None` during normal
-    /// replication.
+    /// The progress of replicating by fetching and comparing all rows, which is necessary while a
+    /// server runs an older version of Tribune. `None` during normal replication.
     earlier: Option<EarlierRound>,
 }
 
@@ -383,9 +383,12 @@ impl Follower {
 
     /// Returns the action that asks the source datacenter what has changed since the cursor.
     fn query_source(&mut self, context: ServerContext<'_>, stream: &Stream) -> FollowStep {
-        // A Raft follower needs only the source's log position, to report the status, unless the
-        // leader seems stuck. To store rows, fetch the changes since the cursor, or all rows if
-        // there is no cursor or the source shares no write history with us (`is_foreign`).
+        // Normally the Raft leader stores the replicated rows, and a Raft follower needs only the
+        // source's log position, to report the status. If the leader seems stuck, the follower
+        // fetches and submits the rows itself.
+        //
+        // A server that fetches rows asks for the changes since the cursor. It asks for all rows if
+        // there is no cursor, or if the source has no past writes in common with us (`is_foreign`).
         let detail = if !context.is_leader && !self.is_leader_idle(context) {
             CopyDetail::Position
         } else if stream.cursor.is_some() && !stream.is_foreign {
@@ -675,9 +678,12 @@ impl Follower {
     }
 }
 
-/// Returns the action that sends `query` to the source datacenter, unless tokens that were revoked
-/// here await their deletion in the primary. The Raft leader then takes the action that `turn` says
-/// is due.
+/// Returns the next replication action, which is normally to send `query` to the source datacenter.
+///
+/// If this datacenter has revoked tokens that the primary has yet to delete, the Raft leader
+/// instead cycles through three actions: ask the primary to delete the tokens, send `query`, and
+/// pause. `turn` says which one is next. This way, replication continues even if the deletions keep
+/// failing.
 fn interleave_revocations(
     context: ServerContext<'_>,
     query: CopyQuery,
@@ -693,8 +699,9 @@ fn interleave_revocations(
     }
     match turn {
         RevocationTurn::Send => FollowStep::Revoke(revocations),
-        // A blocking query would delay the next attempt to have the primary delete the revoked
-        // tokens.
+        // Fetch the primary's changes without blocking. We are also waiting for the primary to
+        // delete tokens that were revoked here, and a blocking query would delay our next request
+        // to delete them.
         RevocationTurn::Read => FollowStep::Ask(query, None),
         RevocationTurn::Pause => FollowStep::Pause(RETRY_PAUSE),
     }

@@ -26,7 +26,8 @@ use tribune_state::secret::HIDDEN;
 use crate::verdict::{Comparison, RowPair, SourceRelation, SourceState, Verdict, conflict};
 use crate::{CopyError, ServerContext, logins, rolling_upgrade};
 
-/// The `branch` number of a row that has not been kept against a conflicting write.
+/// The initial value of `RowVersion::branch`. When a datacenter rejects a conflicting write and
+/// keeps its own row, it marks that row by replacing this value with a random number.
 const UNBRANCHED: u64 = 0;
 
 /// The changes that this datacenter must store after one response from the datacenter that it
@@ -198,8 +199,9 @@ impl CopyPlan {
                 continue;
             }
 
-            // The rename stores a version too, which could undo a planned change of the version. So
-            // the rename takes the place of that change.
+            // Rename the local row, to free its name for the replicated row. The change that
+            // renames it also stores its `RowVersion`. If the plan already updates that version,
+            // move the update into this change, which would otherwise put the old version back.
             let version = self.take_planned_version(&id).unwrap_or(local.version);
             self.rows
                 .push(RowChange::Merge(with_kept_name(displaced), version));
@@ -297,9 +299,12 @@ fn deleted_intentions<'a>(
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
         // The source's responses can repeat old deletions of intentions, so skip those that we have
-        // both received and recorded. The exception is an entry with a conflict, where we may have
-        // kept the intention. When the source changes that entry again, the new comparison must
-        // know of the deletion.
+        // both received and recorded.
+        //
+        // The exception is a configuration entry that conflicts with the source's, because we may
+        // have kept the deleted intention in our version. When the source changes that entry again,
+        // the two versions are merged anew, and the merge needs the deletion in order to remove the
+        // intention.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
@@ -504,8 +509,9 @@ impl Planner<'_> {
             // replication could then store no new tokens.
             return Err(CopyError::HiddenSecrets);
         } else if let Some(row) = with_secret(context, &source_row.row) {
-            // Without token replication, only the tokens stored here are updated, so our own copy
-            // supplies the redacted secret.
+            // The source has redacted the token's secret, because our replication token lacks
+            // `acl:write`. With token replication off, we only update tokens that we already store,
+            // so take the secret from our stored token.
             let completed_row = VersionedRow { row, ..*source_row };
             self.decide(id, copy.as_ref(), SourceState::Present(&completed_row));
         } else {
@@ -759,14 +765,16 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // Equal branch numbers would hide the conflict, so branch off if the rejected row is a
-            // write that we have not received before.
+            // Other datacenters recognize two rows as conflicting by their different `branch`
+            // numbers, and here the numbers are equal. So our row needs a new number if the
+            // source's row comes from a write that we are rejecting for the first time.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // The source's row is missing, or is on another branch. A row without a branch number
-            // needs one to show that it was kept. A row that has one needs a new one if the source
-            // knows of writes that we do not, because one of them could be a change to this row.
+            // The source lacks the row, or its row already has a different `branch` number. That
+            // number marks our row as one that we have kept in a conflict, so pick a number if our
+            // row has none yet. Also pick a new one if the source has writes that we have not seen,
+            // because one of them may be a further change to this row that we are rejecting.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();

@@ -312,9 +312,10 @@ pub fn catch_up(
     if !shares_history {
         return Ok(Vec::new());
     }
-    // Do not let the changes from `peer` overwrite edits that were made in this datacenter.
-    // Becoming the primary ends the conflict records that would save such an edit. The operator
-    // still learns of the difference, because `peer` reports it once it replicates from us.
+    // Do not let the changes from `peer` overwrite edits that were made in this datacenter. A
+    // secondary would back up an overwritten edit for the operator, but a primary keeps no such
+    // backups, so the edit would be lost. The operator still learns of the difference, because
+    // `peer` reports it once it replicates from us.
     plan.spare_own_rows(context);
     let progress = catch_up_progress(plan.learned, plan.skips_writes);
     let mut parts = Parts::new(context, &query.scope);
@@ -339,7 +340,6 @@ fn catch_up_progress(peer_writes: Option<Lineage>, skips_writes: bool) -> CopyPr
         // of its own, so store no position.
         cursor: None,
         learned,
-        // This would list the datacenters from which our source replicates in turn.
         upstream: Vec::new(),
     }
 }
@@ -347,13 +347,13 @@ fn catch_up_progress(peer_writes: Option<Lineage>, skips_writes: bool) -> CopyPr
 /// Returns true if `cursor`, our position in another datacenter's log, has reached `target`.
 /// `query` is the request that returned `target`, and holds the cursor at that time.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
-    // Two log indexes can be compared only if they refer to the same log. That holds within one
-    // `epoch`, which changes with each election or restore. A position in the log of a different
-    // datacenter matches neither our epoch nor our era.
+    // Two log indexes can be compared only if they refer to the same log. That is certain if they
+    // have the same `epoch`, which changes with each election or restore.
     //
-    // An `era` changes only with a restore or a recovery. Servers that start from old disk images
-    // can lose entries within it, and reuse their indexes. But a cursor that has moved since
-    // `query` was set by a recent reply, so it refers to the log as it is now.
+    // Otherwise they must at least have the same `era`, which changes only with a restore or a
+    // recovery. That alone is not enough, because servers that start from old disk images can lose
+    // entries and reuse their indexes. So `cursor` must also have moved since `query` was sent. It
+    // then comes from a recent reply, and refers to the log as it is now.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
     is_comparable && cursor.index >= target.index

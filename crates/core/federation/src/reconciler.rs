@@ -59,9 +59,12 @@ pub struct OwnershipReconciler {
     /// The announcement of a new primary that the last survey of the other datacenters found, if
     /// any.
     found_claim: Option<Claim>,
-    /// When the takeover had its first survey, or was last blocked by an obstacle. `None` before
-    /// that survey, and outside a takeover. Waiting for the old primary and retrying to fetch
-    /// changes are both timed from here, so the wait can use up the time for retries.
+    /// While this datacenter is becoming the primary, the start of its time limits for waiting for
+    /// the old primary and for fetching the last changes. The two limits run concurrently.
+    ///
+    /// This is set when the other datacenters are first asked for their status, and is reset as
+    /// long as `obstacle` reports a problem. It is `None` before that, and when this datacenter is
+    /// not becoming the primary.
     takeover_wait_since: Option<Duration>,
     /// The reason why this datacenter cannot become the primary, as a message for the operator.
     obstacle: Option<String>,
@@ -104,7 +107,8 @@ impl OwnershipReconciler {
             self.survey_pause = Duration::ZERO;
         }
 
-        // The first survey after the server's start, and the first of a takeover, do not wait.
+        // Ask the other datacenters at once who the primary is if this server has just started, or
+        // if this datacenter has just begun to become the primary.
         let Some(surveyed_at) = self.surveyed_at else {
             return ReconcileStep::Survey;
         };
@@ -152,9 +156,10 @@ impl OwnershipReconciler {
     pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
         let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
         if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
-            // Announce no new promotion. After `operator promote`, a claim is already stored, and
-            // `None` keeps it. After an edit of `primary_datacenter`, the operator must edit that
-            // setting in the other datacenters too.
+            // Create no new claim (the announcement that tells other datacenters to switch to us).
+            // If `operator promote` made us the primary, it has already stored a claim, and passing
+            // `None` keeps that one. If an edit of `primary_datacenter` did, no claim is needed,
+            // because the operator switches the other datacenters by editing their settings too.
             let new_claim = None;
             ReconcileStep::Write(promotion::take_over(context, new_claim))
         } else {
@@ -198,8 +203,9 @@ impl OwnershipReconciler {
         if self.has_unrecorded_claim(context) || is_announcement_newer {
             return true;
         }
-        // A survey shows whether a secondary with ACL tokens of its own is a former primary, which
-        // must replicate them (see `resume_acl_replication`).
+        // A secondary that manages its own ACL tokens may be a former primary, which should
+        // replicate the current primary's tokens instead. The status of the other datacenters shows
+        // whether that is the case (see `resume_acl_replication`).
         context.is_leader && keeps_own_tokens(context)
     }
 
@@ -208,8 +214,9 @@ impl OwnershipReconciler {
     /// have not replicated yet, and other secondaries may be further ahead than we are.
     fn continue_takeover(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
-        // No changes are fetched while an obstacle blocks the takeover. So keep restarting the
-        // clock, or the time for fetching could be used up before we have fetched anything.
+        // Before it becomes the primary, this datacenter has `CATCH_UP_TIME_MAX` to fetch the
+        // others' last changes. It fetches nothing while `obstacle` reports a problem. So keep
+        // restarting the timer until then, or the time could run out before the first attempt.
         if self.obstacle.is_some() || self.takeover_wait_since.is_none() {
             self.takeover_wait_since = Some(context.now);
         }
@@ -398,8 +405,10 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
-        // After a single promotion, a setting that names a former primary can only mean that the
-        // operator wants to switch back. After several, it may be an edit that was loaded late.
+        // Suppose that the new value of `primary_datacenter` names a former primary. If there was
+        // at most one promotion since the setting last changed, the operator must want to switch
+        // back. If there were several, the operator may have written the value to match an earlier
+        // promotion, and the servers are only loading it now.
         let promotions_since_last_edit = claim.term.saturating_sub(ownership.configured_in);
         let has_several_promotions = promotions_since_last_edit > 1;
         has_several_promotions && claim.former.contains(configured)

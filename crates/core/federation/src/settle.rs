@@ -94,8 +94,11 @@ pub enum SettleError {
 /// The first selected row that fails one of these checks decides the error:
 /// 1. The caller may not write the row.
 /// 2. With `-keep=source`, the row is a revoked token that the operator has named.
-/// 3. With `-keep=copy` and no names, the source has deleted the row, or its new rows cannot be
-///    told from deleted ones. Such rows must be requested explicitly.
+/// 3. With `-keep=copy` and no names, the source datacenter has deleted the row. The operator must
+///    select such a row explicitly.
+/// 4. With `-keep=copy` and no names, the source seems to have been promoted while this datacenter
+///    ran an older version of Tribune. Rows that the source has created since then look like rows
+///    that were deleted here, so the operator must select rows explicitly.
 ///
 /// After that, fails if a name matches no conflict, or if only revoked tokens were selected.
 pub fn choose(
@@ -250,9 +253,10 @@ pub fn check_peer(
         if Some(epoch) == current_epoch {
             continue;
         }
-        // Assume that the writes we missed have updated our rows if `peer` received them by
-        // replication. If `peer` made them itself, assume so only if it also wrote one of our rows
-        // in the same era, with no restore or recovery in between.
+        // `peer` has writes that we lack. Fail if they may include newer versions of the rows in
+        // `chosen`, because we would then write outdated rows to the source. We assume this of
+        // writes that `peer` has replicated from elsewhere. Writes that `peer` made itself count
+        // only if it also wrote one of our chosen rows, with no restore or recovery in between.
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {

@@ -17,9 +17,11 @@ use tribune_state::replication::{Claim, CopyScope, Lineage, RowId};
 
 use crate::ServerContext;
 
-/// The maximum number of token hashes in the announcement of a new primary, which keeps it small. A
-/// receiver needs only one matching hash, so the tokens that are least likely to match are left
-/// out.
+/// The maximum number of hashes of token secrets in the announcement of a new primary. The limit
+/// keeps the announcement small.
+///
+/// The hashes prove that the sender knows the secrets of privileged ACL tokens. A receiver needs to
+/// recognize only one of the tokens, so it is safe to leave some out.
 const PROOFS_MAX: usize = 256;
 /// The maximum number of recently deleted tokens that a `FederationStatus` lists.
 ///
@@ -263,9 +265,10 @@ fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
                 && allows(context, row, Resource::Acl.read(""))
         })
         .collect();
-    // Only `PROOFS_MAX` hashes fit, so put first the tokens that other datacenters most likely
-    // replicate with: those with the templated policy `tribune/replication`. The key is negated
-    // because `false` sorts first.
+    // The announcement of a new primary holds at most `PROOFS_MAX` hashes of token secrets, and a
+    // receiver verifies it by recognizing one of them. So put first the tokens that other
+    // datacenters most likely replicate with: those with the templated policy
+    // `tribune/replication`. The key is negated because `false` sorts first.
     candidates.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
     let own_token = context.token();
     let candidate_secrets = candidates.into_iter().map(secret_of);

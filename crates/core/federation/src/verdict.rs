@@ -199,15 +199,18 @@ impl Comparison<'_> {
             // The source has seen our version and then written a new one, so we lose nothing.
             Verdict::Follow
         } else {
-            // The source has seen our version, but holds an old one that we already knew, so it
-            // must have kept that one in a conflict of its own. Take it, so that both datacenters
-            // agree, and save ours for the operator.
+            // The source has received our version, yet still holds a version that we have seen
+            // before. So it did not write anything new: it rejected our version in a conflict, and
+            // kept its own. Take the source's version, so that both datacenters agree, and save
+            // ours for the operator.
             Verdict::Overrule
         };
-        // Intentions that were deleted here normally must not come back, but an operator who
-        // resolves a conflict by editing the source's entry may want them back. An edit that is not
-        // based on our version counts as such a resolution if it is in an incremental reply. There,
-        // `is_ordinary_change` has already accepted every row without a reported conflict.
+        // Intentions that were deleted here normally must not come back. But if a conflict was
+        // reported for the entry, and the entry is then edited in the source, we assume that the
+        // operator is resolving the conflict and wants the source's intentions.
+        //
+        // In an incremental reply, a row gets this far only if it has a reported conflict, because
+        // `is_ordinary_change` has accepted all other rows.
         let resolves_conflict = self.is_incremental && !is_later;
         let applies_local_deletions = !resolves_conflict;
         self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
@@ -286,7 +289,9 @@ impl Comparison<'_> {
             return Verdict::Keep;
         }
         match pair.open_conflict {
-            // A new name or description does not choose between the two sets of permissions.
+            // Our version of this ACL row and the source's grant different permissions, and the
+            // source has since changed only the name or description. Such an edit does not mean
+            // that the operator has resolved the conflict, so keep our version.
             Some(conflict) if only_relabels(conflict, source_row, pair.copy) => Verdict::Keep,
             // A conflict was reported for this row, and the row has since been written again in the
             // source datacenter. Assume that the operator did so to resolve the conflict, and
@@ -309,9 +314,9 @@ impl Comparison<'_> {
         // because the deletion conflicted with an edit.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
-            // Delete an ACL row in either case, because the deletion may be meant to revoke access.
-            // Somebody may still want a row that has survived once, such as one that a third
-            // datacenter decided to keep, so `Overrule` saves a backup.
+            // Delete an ACL row even if we have received this deletion before, because it may be
+            // meant to revoke access. If we have, and the row still exists, somebody may have kept
+            // it on purpose, for example in a third datacenter. `Overrule` then saves a backup.
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -319,8 +324,10 @@ impl Comparison<'_> {
             };
         }
 
-        // Intentions in an entry that the source once had are reconsidered even after an old
-        // deletion, because keeping one that allows something could grant access.
+        // If we have received the deletion of this row before, we normally keep the row. The
+        // exception is a `service-intentions` entry that the source once had. Treat its deletion
+        // like a new one, because an `allow` intention left in the entry could grant access that
+        // was revoked.
         let is_intentions_entry_known_to_source =
             intentions_entry(pair.copy).is_some() && self.source_has_seen_creation(pair);
         if is_new_deletion || is_intentions_entry_known_to_source {
@@ -424,9 +431,10 @@ impl Comparison<'_> {
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
-        // `seen_by_source` also lists writes that the source datacenter has rejected, to keep an
-        // edit of its own. If it may have rejected a write to this row, count our deletion as
-        // missed.
+        // Normally, `seen_by_source` shows whether the source datacenter has applied our deletion
+        // of the intention. But it also lists writes that the source received and rejected. So if
+        // the source's row is marked as having rejected a write (`is_other_branch`), assume that
+        // the source has not applied our deletion.
         if is_other_branch(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {

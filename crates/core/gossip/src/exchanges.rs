@@ -86,9 +86,10 @@ pub(crate) fn on_push_pull_due(state: &mut State) {
     }
 }
 
-/// Returns true if this node has not received a member list yet, and should ask for one now. It
-/// waits while a TCP exchange is open, even a probe, unless that exchange only checks for a
-/// duplicate node name.
+/// Returns true if this node has not received a member list yet, and should ask for one now.
+///
+/// Each incoming packet can trigger that request. So this returns false while a push/pull exchange
+/// or a TCP probe is open, which keeps the requests from piling up.
 pub(crate) fn needs_pool(state: &State) -> bool {
     if state.exchanges.has_joined {
         return false;
@@ -345,9 +346,9 @@ fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>
     }
     let reply = encode_own_state(state, request.is_join);
     merge(state, request, Topic::Liveness)?;
-    // A sender that lists only itself has probably just started, and may be joining other nodes
-    // right now. So we do not know the pool yet, and a UDP packet from it normally makes us ask
-    // for its member list again.
+    // A sender that lists only itself has probably just started, so its list tells us nothing about
+    // the other members of the pool. In that case, do not record that we know the pool. A later UDP
+    // packet can then still make us ask for a member list (see `needs_pool`).
     let sender_knows_others = request.nodes.len() > 1;
     if sender_knows_others && partner_of(state, request).is_some() {
         mark_pool_known(state);

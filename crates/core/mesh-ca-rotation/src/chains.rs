@@ -57,9 +57,10 @@ pub fn plan_rotation(
         chain.pop();
     }
 
-    // A root from a promotion links to older roots only through a former intermediate, which may
-    // not sign other CAs. A longer chain would fail verification, so keep only the certificate in
-    // which that root signs its replacement.
+    // A secondary datacenter that is promoted to primary makes a root from the key of its former
+    // intermediate certificate. Peers that trust only older roots verify through that intermediate,
+    // which may not sign other CAs. A longer chain would therefore fail verification. So when such
+    // a root is replaced, keep only the certificate in which it signs its replacement.
     let is_root_from_promotion = own
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
@@ -115,14 +116,16 @@ pub fn check_new_key(
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let stored_trust = context.view.trust();
-    // Only its certificate shows whether the primary's root is from a promotion, and the report
-    // gives just the id. If the certificate is not among our stored roots, assume the worst.
+    // A root that a datacenter created when it was promoted to primary is safe to use only once the
+    // other datacenters have it. Only the certificate shows whether the primary's root is of that
+    // kind, and the report gives just the id. So if we have not stored the certificate, assume that
+    // it is.
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
     let is_known_ordinary_root = primary_root.is_some_and(|root| !is_from_promotion(context, root));
-    // Our own datacenter does not count as lagging, because the primary sends us the root along
-    // with the intermediate.
+    // List the datacenters that have not confirmed receiving the primary's root. Leave out our own,
+    // because the primary sends us the root along with the new intermediate certificate.
     let lagging = received.report.lagging_except(received.secondary);
     if is_known_ordinary_root || lagging.is_empty() {
         return Ok(());
@@ -133,10 +136,12 @@ pub fn check_new_key(
 /// Returns the certificate chain with which this secondary datacenter may continue to sign, or
 /// `None` if it needs a new intermediate certificate from the primary.
 ///
-/// A new primary root normally calls for a new intermediate at once. But an intermediate under a
-/// root from a promotion can be verified only by datacenters that have that root. So we keep our
-/// old chain, if it is still trusted, for half the lifetime of a service certificate, and then for
-/// as long as `is_awaited` says that some datacenter may lack the root.
+/// A new primary root normally calls for a new intermediate at once. That is safe because the old
+/// root cross-signs the new one. But a root that a datacenter created when it was promoted to
+/// primary has no cross-signature that is valid for intermediates. So we keep our old chain, if it
+/// is still trusted, to give that root time to reach every datacenter. We wait for half the
+/// lifetime of a service certificate, and then for as long as `is_awaited` says that some
+/// datacenter may lack the root.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,
@@ -171,8 +176,9 @@ pub fn reusable_chain(
     (must_wait && is_old_chain_trusted).then_some(chain)
 }
 
-/// Returns true if `root` is from a promotion, and needs more time to reach every datacenter.
-/// `is_awaited` is true if some datacenter may still lack the root.
+/// Returns true if a secondary datacenter created `root` when it was promoted to primary, and the
+/// root needs more time to reach every datacenter. `is_awaited` is true if some datacenter may
+/// still lack the root.
 fn must_wait_for_root(context: CaContext<'_>, root: &PublicCaRoot, is_awaited: bool) -> bool {
     // `made_at_s` undoes the backdating with which the CA allows for clock skew.
     let age_s = context.now_s.saturating_sub(made_at_s(root.not_before_s));
@@ -206,8 +212,10 @@ pub fn chain_for_intermediate(
     let is_root_from_promotion = primary_trust
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
-    // The link from a promotion's root to older roots is not valid for a CA below that root, so it
-    // is left out.
+    // Append the certificates that lead from the primary's root to older roots, unless the primary
+    // created its root when it was promoted from secondary. The path to older roots then goes
+    // through the primary's former intermediate certificate. That certificate may not sign other
+    // CAs, so it cannot vouch for `signer`.
     if !is_root_from_promotion {
         chain.extend(primary_trust.chain.iter().cloned());
     }

@@ -117,6 +117,8 @@ pub struct Enrollment {
 
 impl Enrollment {
     /// Returns the commands that add the missing datacenters of the WAN pool to the CA's ledger.
+    /// The ledger records which root each datacenter has received, so that the CA does not retire a
+    /// root that one of them still needs.
     ///
     /// A failed datacenter is added too, because it may come back. But one that an operator has
     /// removed since this leader was elected is added again only if it is alive.

@@ -19,20 +19,26 @@ use tribune_state::mesh_ca::{LeafKind, LedgerChange, RootUse};
 use crate::context::made_at_s;
 use crate::{CaContext, chains, change_ledger};
 
-/// The largest step by which the leader counts down a CA root's hold. A new leader starts measuring
-/// time afresh, so an election loses at most this much measured time.
+/// The Raft state stores how much longer each CA root must stay trusted, and the leader
+/// periodically subtracts the time that has passed. This is the longest period between two
+/// subtractions. A new leader starts measuring afresh, so an election extends the trust by at most
+/// this much.
 const STEP_MS_MAX: u64 = 3_600_000;
-/// Once a CA root's hold is this short, the leader's next step subtracts all of it. A normal step
-/// subtracts only a fraction of the hold, which would never reach zero.
+/// Once a CA root must stay trusted for only this much longer, the leader waits out the remaining
+/// time and sets it to zero. Until then, the leader subtracts only a fraction of the remaining time
+/// in each update, which would never reach zero.
 const LAST_STEP_MS: u64 = 3000;
 
-/// Before a server signs a certificate, the CA root must be held for at least 1.5 certificate
-/// lifetimes, here expressed in halves. The leader may subtract a third of the hold (see
-/// `STEP_DIVISOR`) just after the signing, and the rest must still cover the certificate's
-/// lifetime.
+/// Before a server signs a certificate, the CA root's stored remaining time of trust must be at
+/// least 1.5 certificate lifetimes, here expressed in halves.
+///
+/// The leader subtracts elapsed time from the stored value only now and then, up to a third at once
+/// (see `STEP_DIVISOR`). That may happen just after the signing, and the other two thirds must
+/// still cover the certificate's lifetime.
 const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
-/// Each step of the leader's countdown subtracts at most `1 / STEP_DIVISOR` of a CA root's hold,
-/// until only a few seconds are left.
+/// The Raft state stores how much longer each CA root must stay trusted. As time passes, the leader
+/// lowers that value by at most `1 / STEP_DIVISOR` of it per write, until only a few seconds are
+/// left.
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;
@@ -65,10 +71,11 @@ pub struct Countdown {
     timers: SortedMap<RootUse, StepTimer>,
 }
 
-/// Measures the time until the leader next lowers the hold of one CA root.
+/// Measures the time that passes, so that the leader can subtract it from the time for which one CA
+/// root must still be trusted.
 #[derive(Clone, Copy, Debug)]
 struct StepTimer {
-    /// The root's remaining hold, as stored in the Raft state.
+    /// How much longer the root must stay trusted, as stored in the Raft state.
     hold_ms: u64,
     /// When the leader first saw this value of `hold_ms`.
     since: Duration,
@@ -89,7 +96,8 @@ impl Countdown {
         let in_use = current_uses(context);
         let mut changes = Vec::new();
 
-        // Give a hold to each replaced CA root that does not have one yet.
+        // For each replaced CA root, record how much longer it must stay trusted, unless that is
+        // recorded already.
         for root_use in trusted_uses(context) {
             if !in_use.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(context, root_use.kind);
@@ -103,8 +111,9 @@ impl Countdown {
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
-        // Move each CA root's hold towards its floor: at once if it is too short, and step by step
-        // as time passes if it is longer.
+        // Update how much longer each CA root must stay trusted (`hold_ms`). The minimum is twice a
+        // certificate's lifetime for a root that still signs, and zero for a replaced root. A value
+        // below the minimum is raised at once. A value above it is lowered as time passes.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms = if in_use.contains(&root_use) {
@@ -131,8 +140,9 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// Returns a CA root's hold minus one step of the countdown, or `None` if the time for that
-    /// step has not passed yet. The first call with a given `hold_ms` starts the step's timer.
+    /// Subtracts elapsed time from `hold_ms`, the time for which a CA root must still be trusted,
+    /// and returns the result. Time is subtracted in portions, so this returns `None` until a whole
+    /// portion has passed since the first call with this `hold_ms`.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,

@@ -198,8 +198,9 @@ impl Reservation {
         // another thread could briefly see this reservation's memory as free, and take it.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
-        // Leave `peak_bytes` unchanged. A size that ignores the budget must not raise the limit on
-        // this reservation's later growth.
+        // Leave `peak_bytes` unchanged. When memory is scarce, a reservation may grow to twice its
+        // `peak_bytes`, and a size that was granted without checking the budget must not raise that
+        // limit.
         self.bytes = bytes;
         let used_after = used_before + bytes - old_bytes;
         used_after <= bytes_max.saturating_add(bytes_max / 4)

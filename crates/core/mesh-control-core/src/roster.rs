@@ -70,9 +70,8 @@ struct Member {
     /// When this proxy last disconnected from the agent. If it has not done so since the agent
     /// started, this is when the agent loaded or created its record.
     disconnected_at_s: u64,
-    /// Until this time, a disconnected proxy keeps its port and is not forgotten. This does not
-    /// delay the report that the proxy is outdated, which after a restart of the agent comes
-    /// sooner.
+    /// Until this time, a disconnected proxy is expected to reconnect, so the agent reserves its
+    /// port and does not forget it.
     expected_until_s: u64,
     /// True if the proxy may have lacked the latest configuration when it disconnected. The agent
     /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
@@ -288,8 +287,9 @@ impl Roster {
         let member = self.members.entry(id.to_owned()).or_insert_with(|| {
             let record = ProxyRecord {
                 registration: registration.clone(),
-                // `update` adds the proxy's token only once the proxy has obtained a certificate
-                // with it, because a listed token lets the proxy reconnect after a revocation.
+                // A running proxy may reconnect with a token in this list even after the token is
+                // revoked, so that it still learns of changed intentions. To keep strangers out,
+                // `update` adds a token only once the proxy has obtained a certificate with it.
                 tokens: Vec::new(),
             };
             Member::new(record, now_s, now_s)
@@ -348,8 +348,10 @@ impl Roster {
         self.index
             .insert(connection.index_keys(connection_id), &proxy.id);
 
-        // The record shows what the proxy has done with a valid token, which lets it reconnect
-        // after a revocation. So it is not updated while the token is revoked.
+        // `record` lists the tokens with which this proxy has obtained certificates. The proxy may
+        // reconnect with those even after they are revoked, so that it still learns of changed
+        // intentions. A revoked token must not extend that right, so leave `record` unchanged while
+        // the token is revoked.
         let has_new_record = if status.is_revoked {
             false
         } else {
@@ -380,8 +382,9 @@ impl Roster {
             let Some(connection) = find_connection(&mut self.members, &proxy, id) else {
                 continue;
             };
-            // The index also finds a connection by the version that it acknowledged last. Only the
-            // version that was sent last can be acknowledged now.
+            // `with_version` also returns connections whose proxy has already acknowledged this
+            // version of the configuration, and has since been sent a newer one. Skip those,
+            // because only the configuration that was sent last can be acknowledged.
             if connection.status.version != version {
                 continue;
             }
@@ -562,8 +565,10 @@ impl Member {
         }
     }
 
-    /// Forgets the ACL tokens with which this proxy may no longer reconnect after a revocation. A
-    /// token is forgotten once the certificates obtained with it have expired, and the proxy has
+    /// Forgets this proxy's old ACL tokens. A running proxy may reconnect with a remembered token
+    /// even if the token has been revoked, so that it still learns of changed intentions.
+    ///
+    /// A token is forgotten once the certificates obtained with it have expired, and the proxy has
     /// not been connected with it for [`ABSENCE_S_MAX`].
     fn forget_expired_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {

@@ -54,7 +54,8 @@ pub struct ProxyUpdater {
     /// it can be compared with a newly computed one.
     sent_plan: Option<Plan>,
     /// True while the proxy's ACL token must be treated as revoked, even though it may still be
-    /// valid. `Input::TokenWithdrawn` sets this.
+    /// valid. For example, the proxy connected with the agent's default token, which has since been
+    /// replaced. `Input::TokenWithdrawn` sets this.
     is_token_withdrawn: bool,
     /// True once `Update::Revoked` was sent, until the proxy's token is accepted again.
     has_announced_revocation: bool,
@@ -79,7 +80,8 @@ struct Shortage {
 enum ShortagePhase {
     /// Only intentions and certificates, until `retry_at_s`.
     CutDown { retry_at_s: u64 },
-    /// The complete plan again. The shortage ends once the data for that has arrived.
+    /// The agent is trying again to compute the proxy's complete plan. The memory shortage counts
+    /// as over once the cluster data for that plan has arrived.
     Retrying,
 }
 
@@ -298,9 +300,9 @@ impl ProxyUpdater {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
                 self.plan = Some(Plan::clone(plan));
-                // `sent_plan` holds the real intentions, which the proxy will not receive now.
-                // Clear it, so that they count as new when `step` next computes them from the
-                // subscriptions.
+                // `sent_plan` already records the intentions that the deny-all rule has just
+                // replaced, although the proxy will never receive them. Clear it, or `step` would
+                // later take those intentions for sent, and not send them again.
                 self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
@@ -405,9 +407,9 @@ impl ProxyUpdater {
         };
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
-            // The data is unchanged, but an earlier read's error stays in the proxy's status until
-            // the plan is computed again. Errors about certificates and instances (`is_forwarded`)
-            // never appear in that status.
+            // The data is unchanged, so the plan needs to be computed again only to clear an
+            // earlier read's error from the proxy's status. Errors about data that is passed
+            // straight to the proxy (`is_forwarded`) never appear in that status.
             let is_plan_input = !topic.is_forwarded();
             return had_error && is_plan_input;
         }
@@ -616,7 +618,9 @@ impl ProxyUpdater {
             return;
         };
         if plan.is_partial && has_all_intentions {
-            // The stored plan holds only intentions, so replacing it loses nothing.
+            // The stored plan is itself only an update of intentions, without other settings.
+            // `new_plan` has the current intentions of all the proxy's services, so it can replace
+            // the stored plan.
             *plan = new_plan;
         } else {
             // Replacing the stored plan would lose settings such as upstreams, or the old
@@ -652,8 +656,9 @@ impl ProxyUpdater {
     /// plan refers to.
     fn want_certificates_and_instances(&mut self) {
         let Some(plan) = &self.plan else { return };
-        // A partial plan without a memory shortage dates from a time when the proxy's ACL token was
-        // revoked. Request no certificates until a complete plan has been computed.
+        // A partial plan only updates the proxy's intentions. The agent makes one when memory is
+        // short or the proxy's ACL token is revoked. If memory is not the reason, request no
+        // certificates until a complete plan has been computed with a valid token.
         let is_left_from_revocation = plan.is_partial && self.shortage.is_none();
         if is_left_from_revocation {
             return;

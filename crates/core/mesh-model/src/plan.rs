@@ -305,9 +305,11 @@ impl Plan {
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            // A proxy with format 1 or 2 would reject the draining flags, so its ports have to stay
-            // open. Removing the listeners would close the ports, but the open connections would
-            // then miss later changes to the listeners' intentions.
+            // The plan of a deregistered proxy sets `is_draining`, which tells the proxy to close
+            // its ports. A proxy that understands only plan format 1 or 2 would reject that field,
+            // so clear it and let the ports stay open. Removing the listeners instead would close
+            // the ports, but open connections would then miss later changes to the listeners'
+            // intentions.
             self.set_draining(false);
             for listener in &mut self.listeners {
                 for site in &mut listener.sites {

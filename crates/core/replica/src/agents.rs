@@ -244,7 +244,7 @@ fn keeper_address(member: &Member) -> Option<SocketAddr> {
 /// know the gossip key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OldAgents {
-    /// The addresses of the old servers, including failed ones.
+    /// The addresses of the servers that run an older version of Tribune, including failed ones.
     servers: BTreeSet<SocketAddr>,
     running_servers: BTreeSet<IpAddr>,
     running_clients: BTreeSet<IpAddr>,

@@ -59,10 +59,9 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Ranks the reasons not to start a new cluster, most important first. The rank decides among
-    /// the servers of the wanted cluster, or among all others if it has none. `HasLeader` comes
-    /// first, because it shows that a working cluster exists, whatever state the other servers are
-    /// in.
+    /// Ranks the reasons not to start a new cluster, so that the most important one can be
+    /// reported. Lower numbers are more important. `HasLeader` comes first, because it shows that a
+    /// working cluster exists, whatever state the other servers are in.
     fn rank(&self) -> u8 {
         match self {
             Obstacle::HasLeader(_) => 0,
@@ -135,8 +134,8 @@ impl ClusterDiscovery<'_> {
                 .find(|hello| hello.server.name.folded() == name)
         };
 
-        // Of the servers that have data, prefer to name one of the cluster that this server wants
-        // to join.
+        // Each server with data is a reason not to start a new cluster, but only one reason is
+        // returned. Prefer a server of the cluster that this server wants to join.
         let wanted = self.wanted_id();
         let most_important = self
             .others()
@@ -168,7 +167,8 @@ impl ClusterDiscovery<'_> {
         match other.cluster {
             // Only a `Hello` can show whether `other` has data, so wait without a limit.
             ClusterTag::Unknown => true,
-            // A `Hello` would only confirm that `other` has no data, so wait only briefly.
+            // The gossip tag already says that `other` has no data. So wait only briefly for its
+            // `Hello` before starting a new cluster.
             ClusterTag::Empty => self.now < JOIN_TIME_MAX,
             ClusterTag::New(_) | ClusterTag::Of(_) => false,
         }
@@ -185,8 +185,8 @@ impl ClusterDiscovery<'_> {
     }
 
     /// Returns the id of the only cluster that may add this server as a member. `None` lets every
-    /// cluster do so, either because there is none to prefer, or because `must_announce` sees no
-    /// risk.
+    /// cluster do so, either because there is none to prefer, or because there is no risk that the
+    /// wrong cluster adds this server (see `must_announce`).
     ///
     /// A server prefers the cluster that it belonged to before it lost its data. If it remembers
     /// none, `cluster_identity::choose` picks one of the clusters in the gossip pool.
@@ -305,8 +305,9 @@ impl NewCluster<'_> {
                     .push((server, cluster));
             }
         }
-        // A cluster is permanent once one of its servers announces `ClusterTag::Of`. One that is
-        // still `ClusterTag::New` may be abandoned too.
+        // Keep only the clusters in which some server announces `ClusterTag::Of`. A cluster that is
+        // still `ClusterTag::New` has only just started, and its servers may yet dissolve it to
+        // join an existing cluster.
         servers_by_cluster.retain(|_, servers| {
             servers
                 .iter()

@@ -20,8 +20,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// the same instant.
 const JUMP_MS_MIN: u64 = 2000;
 
-/// The timestamps of new log entries must lag by the same amount for this long before this server's
-/// wall clock counts as ahead of the leader's. A single late entry may just have been delayed.
+/// This server's wall clock counts as ahead of the leader's once the timestamps of new log entries
+/// have been behind it by a roughly constant amount for this long. A single entry with an old
+/// timestamp may just have been delayed.
 const STEADY_MS_MIN: u64 = 10_000;
 
 /// The replica's clock.
@@ -140,8 +141,9 @@ impl Clock {
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,
-    /// The first of the recent log entries whose timestamps lag behind this server's wall clock by
-    /// about the same amount.
+    /// The first of a run of log entries whose timestamps are behind this server's wall clock by a
+    /// roughly constant amount. Later entries are compared with it, to tell how long the lag has
+    /// been constant.
     first_late: Option<LateEntry>,
     /// True once the operator has been warned that this server's wall clock differs from the
     /// leader's. This prevents a new warning for every log entry, and is reset when the clocks

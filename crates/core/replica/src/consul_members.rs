@@ -94,8 +94,9 @@ impl ConsulQuorum {
             (ConsulQuorum::None, Program::ConsulServer { leads_alone: false }) => {
                 ConsulQuorum::WithoutQuorum
             }
-            // This Consul server can lead alone, or is not the first live one. The size of Consul's
-            // cluster is unknown, but two servers may already be a majority, so play safe.
+            // Either this Consul server can lead alone, or at least two are alive. The size of
+            // Consul's cluster is unknown, so assume that two are a majority. Otherwise, Tribune
+            // and Consul might both accept writes.
             (_, Program::ConsulServer { .. }) => ConsulQuorum::Electable,
         }
     }
@@ -293,8 +294,8 @@ impl Candidate {
         }
     }
 
-    /// Decides on the tag `role=consul` in a cluster that has taken over from Consul. The tag is
-    /// set whether or not one of Consul's clients is alive at the moment.
+    /// True if this server should set the gossip tag `role=consul`, in a cluster for which a
+    /// migration from Consul has begun.
     fn offers_itself_after_migration_began(self, census: &PoolCensus) -> bool {
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         let is_needed = self.serves_consul_agents || has_older_tribune_agents;
@@ -303,17 +304,20 @@ impl Candidate {
         is_needed && self.is_current
     }
 
-    /// Decides on the tag `role=consul` in a cluster without a mode. The caller has checked that no
-    /// Consul server is alive, so those in `census` have failed.
+    /// True if this server should set the gossip tag `role=consul`, in a cluster for which no
+    /// migration from Consul has begun. The caller has checked that no Consul server is alive, so
+    /// any Consul servers in `census` have failed.
     fn offers_itself_without_migration(self, census: &PoolCensus) -> bool {
         // A failed Consul server may come back until an operator removes it. If it then sees the
         // tag `role=consul`, it may add this server to its own Raft cluster.
         let may_consul_return = !census.consul_servers.is_empty();
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         if has_older_tribune_agents {
-            // Older Tribune agents find a server only by the tag, and older servers may need this
-            // one's vote to elect a leader. So a failed Consul server only delays the tag, until
-            // this server has caught up and knows whether a migration has begun.
+            // Agents of older Tribune versions find a server only by the tag `role=consul`, and
+            // older servers may need this server's vote to elect a leader. So set the tag even at
+            // the risk that a failed Consul server returns and adds this server to its own cluster.
+            // If there is that risk, wait until this server has caught up and knows whether a
+            // migration has begun.
             return !may_consul_return || self.is_current;
         }
 

@@ -153,8 +153,9 @@ impl ClientCache {
             .views
             .services(context.now, context.wall_ms, only_token.as_ref());
 
-        // The list states an age for each service. A view that a server is streaming to has none of
-        // its own, and is as fresh as the last message from a server.
+        // Leave out the cached services that are too old to serve. `age` is `None` while a server
+        // streams a service's changes to this agent. The time since the last message from a server
+        // is then used as the age.
         let server_age = context.heard.age(context.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(server_age)));
 

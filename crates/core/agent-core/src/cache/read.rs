@@ -140,8 +140,9 @@ pub struct ClientRead<'a> {
     /// the cache cannot answer either, the read then goes back to waiting for that server instead
     /// of failing.
     is_server_pending: bool,
-    /// The caller's ACL permissions, with which the agent filters a keeper's list of instances.
-    /// `ask_keepers` sets them. `use_newest` takes them, and ignores them if no list has arrived.
+    /// The caller's ACL permissions. During an outage, this agent may fetch a service's instances
+    /// from another client agent, and must then filter them by these permissions. `ask_keepers`
+    /// sets this field, and `use_newest` takes its value.
     keeper_permissions: Option<Permissions>,
     /// The cached previous answer to this query, which is the fallback when no server responds. It
     /// may be served only after the caller's current permissions have been checked, so it is kept
@@ -307,11 +308,12 @@ impl<'a> ClientRead<'a> {
         Some(ReadStep::FromView(found, age))
     }
 
-    /// Returns the step that fetches a service's instances from the keepers.
+    /// Returns the step that fetches a service's instances from the keepers, which are client
+    /// agents that store instances for others to use during an outage.
     ///
-    /// Returns `None` if this read is not for a service's instances, if the agent's credentials for
-    /// the keepers have expired, or if it could not filter the instances by the caller's ACL
-    /// permissions.
+    /// Returns `None` if this read is not for a service's instances, or if this agent could not
+    /// filter the instances by the caller's ACL permissions. Also returns `None` once the temporary
+    /// credentials have expired that the servers gave this agent for querying keepers.
     fn ask_keepers(
         &mut self,
         cache: &mut ClientCache,
@@ -323,8 +325,9 @@ impl<'a> ClientRead<'a> {
         };
         let last_permissions = cache.permissions.last(context, self.caller)?;
         let permissions = self.keeper_permissions.insert(last_permissions);
-        // The keepers' lists are unfiltered, so this agent must remove the instances that the
-        // caller may not see. It cannot if the servers use ACLs but it has them disabled.
+        // The instances will come from another client agent, which does not filter them. So this
+        // agent must remove those that the caller may not see. It cannot do that if the servers use
+        // ACLs while this agent has ACLs disabled.
         let servers_use_acls = access.is_checked;
         let agent_uses_acls = *permissions != Permissions::All;
         let can_filter = agent_uses_acls || !servers_use_acls;

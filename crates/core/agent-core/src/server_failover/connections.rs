@@ -246,8 +246,10 @@ impl Connections {
         Some(previous.map(|(id, _)| id))
     }
 
-    /// Forgets the failures that led to a new connection. If the previous server had no leader, the
-    /// new one gets twice as long to find one.
+    /// Forgets the failures that led to a new connection.
+    ///
+    /// If the previous server had no leader, this also doubles `leaderless_max`, the time for which
+    /// the agent stays with a leaderless server before it tries another one.
     fn reset_search(&mut self) {
         self.failed.clear();
         self.backoff = RETRY_FIRST;

@@ -80,8 +80,9 @@ struct Request<W> {
     waiting_since: Duration,
     /// The connections on which the request was sent and still awaits an answer.
     sent_to: BTreeSet<ConnectionId>,
-    /// How often the request was sent, including resends, but not an attempt that a server declined
-    /// while another was still open. A server may have carried out each of these attempts.
+    /// How many times the request was sent to a server that may have carried it out. If this is
+    /// more than one when an error arrives, the error does not prove that the request had no
+    /// effect.
     attempts: u32,
     /// How many times this request has lost the last connection on which an answer could have
     /// arrived. The request fails when this count reaches `LOSSES_MAX`.
@@ -372,8 +373,10 @@ impl<W> ServerRequests<W> {
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
-        // A declined attempt had no effect, so it does not count. The last open attempt stays
-        // counted, because `answered` then completes the request, and discounts one attempt itself.
+        // `attempts` counts the sends that may have taken effect. This server did not carry out the
+        // request, so subtract its attempt. Do not subtract if no other server is working on the
+        // request: `answered` then runs, and expects `attempts` to include the attempt that is
+        // being answered.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
             request.attempts -= 1;
         }
@@ -558,8 +561,9 @@ impl<W> ServerRequests<W> {
     /// Fails the requests that have already waited for `server_wait`, when the server has no
     /// leader. The agent switches servers then, so a request could otherwise wait on each in turn.
     fn fail_older_than_server_wait(&mut self, now: Duration) {
-        // Requests are sorted by deadline, not by age. A request is old enough if its deadline is
-        // at least `server_wait` earlier than that of a request that begins now.
+        // Requests are sorted by deadline, not by age. A request has waited for `server_wait` if
+        // its deadline is at least that much earlier than the deadline of a request that begins
+        // now.
         let deadline_of_new_request = now + self.answer_wait();
         self.fail_due(deadline_of_new_request - self.server_wait);
     }

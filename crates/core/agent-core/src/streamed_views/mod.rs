@@ -305,9 +305,11 @@ impl Views {
         let stream = match id {
             StreamId::Token(_) => self.set_scope(now, caller, batch),
             StreamId::View(_, scope) if batch.end.scope != Some(*scope) => {
-                // The stream was opened with a token whose scope has changed since. Move that token
-                // to the views of its new scope. Other tokens may still need this view, so its
-                // stream is restarted rather than stopped.
+                // The stream's ACL token has different permissions than when the stream was opened,
+                // or the cluster is a different one. Data is cached separately for each cluster and
+                // set of permissions, so switch the token to the matching cached data. Other tokens
+                // may still need the data that this stream updates, so the stream is restarted
+                // rather than stopped.
                 self.set_scope(now, caller, batch);
                 return false;
             }
@@ -325,8 +327,9 @@ impl Views {
     /// Applies `batch`, a server's response to a one-off `query` for changes that was sent with the
     /// ACL token `caller`.
     ///
-    /// The response also states the token's scope. So both the view and the token are marked as up
-    /// to date as of `confirmed`.
+    /// The response also shows whether the token's permissions have changed. So this records that a
+    /// server has verified both the cached data and the token's permissions, at the time in
+    /// `confirmed`.
     pub fn confirm(
         &mut self,
         confirmed: Confirmation,
@@ -450,8 +453,9 @@ impl Views {
         self.remove_topic(topic);
     }
 
-    /// Removes the views and ACL tokens that nobody has used for `IDLE_MAX`, and ends the pauses of
-    /// topics that are over.
+    /// Removes the cached data and ACL tokens that nobody has used for `IDLE_MAX`. Also removes the
+    /// expired entries of `paused`, which lists the data that the agent temporarily does not try to
+    /// cache.
     ///
     /// Call this periodically, but not during an outage, when removed data could not be fetched
     /// again.
@@ -501,8 +505,9 @@ impl Views {
         }
     }
 
-    /// Records the scope that a server has reported in `batch` for the ACL token `caller`. A token
-    /// with a new scope reads different views from then on.
+    /// Records the scope that a server has reported in `batch` for the ACL token `caller`. A scope
+    /// identifies the cluster and the token's permissions. Data is cached separately for each
+    /// scope, so a token whose scope changes is switched to other cached data.
     ///
     /// Returns the token's stream, so that the calling function can mark it as up to date.
     fn set_scope(&mut self, now: Duration, caller: &Caller, batch: &Batch) -> Option<&mut Stream> {

@@ -200,7 +200,9 @@ impl TopicView {
             // and would undo newer changes that the server never sends again.
             let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
             if is_rewind {
-                // The signed list of instances may include the writes that the servers have lost.
+                // The servers may have lost writes, for example in a restore. `sealed`, a list of
+                // the service's instances that a server signed earlier, may still reflect those
+                // writes, so discard it.
                 self.sealed = None;
             } else if batch.end.index <= position.index {
                 return false;

@@ -85,8 +85,9 @@ pub fn without_deleted(
         !(is_removable && was_deleted(&caller.name, &caller.peer))
     });
 
-    // If no intention was removed, offer `entry_of` only `entry` to reuse, so that it is returned
-    // unchanged. The result is later compared with `entry` to see whether anything has changed.
+    // `entry_of` returns the `source` entry if that has exactly the intentions in `kept`. If no
+    // intention was removed, pass no `source`, so that the result is `entry` itself. The caller
+    // compares the result with `entry` to see whether anything has changed.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),

@@ -87,8 +87,9 @@ impl Compaction {
     /// `entries` is the number of log entries just applied, and `events` lists the changes that
     /// they made.
     pub fn changed(&mut self, entries: usize, events: &[Event]) {
-        // A log entry that changes nothing produces no event, but can take just as long to replay
-        // as one that does. So count the entries in excess of the events too.
+        // A log entry that changes nothing produces no `Event`, but can take just as long to replay
+        // as one that does. So if there are more entries than events, count the difference towards
+        // the next snapshot too.
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {

@@ -224,8 +224,9 @@ fn restart_if_permissions_changed<S: ServerAccess>(
 ) {
     // `Event::Reset` affects every query, so this returns all groups of waiting queries.
     let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-    // Use the newest state, not the one being announced. Otherwise a query that was authorized
-    // against newer log entries would be restarted needlessly.
+    // Check each query's permissions against the newest state, rather than the state just after the
+    // ACL change. A query may have been authorized against later log entries. Its permissions could
+    // then differ from those in the older state, and it would be restarted needlessly.
     let newest = server.view();
     for group in &groups {
         let still_hold = server

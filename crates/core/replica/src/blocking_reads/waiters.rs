@@ -238,8 +238,9 @@ impl<W> Waiters<W> {
 
     /// Call this after waking the queries for the changes from [`Waiters::take_unannounced`].
     ///
-    /// Between the two calls, `published` drops no change as irrelevant, because waking the queries
-    /// updates the record of which data each one depends on.
+    /// `published` normally drops a change that no query is waiting for. Between the two calls, it
+    /// keeps every change, because a query may start to depend on different data while the earlier
+    /// changes are handled.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }

@@ -42,8 +42,10 @@ pub struct OwnCluster {
     /// this cluster comes back, the cluster was only down, and the agent returns to it.
     earlier: Option<ClusterId>,
     /// The number of servers in the agent's cluster, including failed ones but not those that have
-    /// left gracefully. A replacement cluster must normally be this large. The number is capped at
-    /// three, because a cluster of three servers is unlikely to be an accident.
+    /// left gracefully. The agent normally switches to another cluster only if that has at least
+    /// this many servers, so that one server which lost its data and started a new cluster cannot
+    /// attract the agent. The number is capped at three, because three servers are unlikely to
+    /// start a cluster by accident.
     ///
     /// It is stored because, after a restart, gossip does not tell the agent about servers that are
     /// down.
@@ -144,9 +146,11 @@ impl OwnCluster {
     }
 
     /// Returns how many live servers another cluster needs in order to replace the agent's cluster,
-    /// `own_id`. That is the number of its servers that gossip lists, without a cap. The
-    /// remembered, capped `size` is only a lower bound, for when gossip has missed some. A server
-    /// that announces no cluster id is assumed to belong to the agent's cluster.
+    /// `own_id`.
+    ///
+    /// That is the number of servers that gossip lists for the agent's cluster, including those
+    /// that announce no cluster id. Gossip may have missed some servers, so the result is at least
+    /// the remembered `size`, unless the cluster has shrunk.
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
@@ -209,8 +213,6 @@ impl OwnCluster {
     }
 
     /// Undoes the agent's switch to another cluster if its earlier cluster has a live server again.
-    /// That cannot happen straight after a switch, because all live servers then belong to the new
-    /// cluster.
     fn return_to_earlier_cluster(&mut self, servers: &[PoolServer]) {
         if let Some(earlier) = self.earlier
             && has_live_server(servers, earlier)

@@ -94,7 +94,9 @@ impl Reads {
     /// Adds a read that waits for the quorum until `deadline`.
     pub fn add(&mut self, request: RequestId, query: Bytes, deadline: Duration) {
         let fits = self.queries_bytes + query.len() <= QUERIES_BYTES_MAX;
-        // A read with an empty query is not forwarded to the leader.
+        // The query is stored so that it can be forwarded to the leader if this server lags. If the
+        // stored queries already take too much memory, store an empty one instead. The read is then
+        // not forwarded, and waits until this server has caught up.
         let query = if fits { query } else { Bytes::new() };
         self.queries_bytes += query.len();
         self.new.push(UnconfirmedRead {

@@ -198,9 +198,10 @@ impl Membership {
         if self.is_alive(leader, now) {
             return Some(current_guess);
         }
-        // The leader has gone silent, so guess anew. A wrong guess would otherwise make this server
-        // ignore the next leader, and so would never be corrected. Learners are not consulted,
-        // because they may have joined another cluster.
+        // The leader has gone silent, so guess the cluster id again, from the ids that the voters
+        // and the leader have announced. If this server kept a wrong id, it would ignore the next
+        // leader, and never learn the right one. Learners are not consulted, because they may have
+        // joined another cluster.
         let voters_and_leader = members.voters.iter().copied().chain([leader]);
         self.met.cluster_named_by(voters_and_leader, now)
     }

@@ -178,9 +178,9 @@ impl PoolNodes {
     /// catalog.
     pub fn begin(&mut self, now: Duration) {
         self.queue = self.members.keys().cloned().collect_set();
-        // A node that is missing from the gossip pool normally gets `COMPARE_INTERVAL` to find this
-        // server. After a long downtime, look sooner, because the catalog may show dead nodes as
-        // healthy.
+        // A new leader normally gives agents `COMPARE_INTERVAL` to rejoin the gossip pool, before
+        // it marks the missing ones as failed. If this server was down for a long time, check for
+        // missing agents sooner, because the catalog may show dead nodes as healthy.
         self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
         self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
@@ -400,8 +400,9 @@ fn may_have_outdated_gossip(view: &View, member: &PoolMember) -> bool {
     member.status == PoolStatus::Left || may_be_replaced
 }
 
-/// Returns the lower-case names of the nodes that may be marked as failed soon after a long outage,
-/// if their agents have not rejoined the gossip pool.
+/// Returns the lower-case names of the nodes that the leader may mark as failed sooner than usual,
+/// if their agents have not rejoined the gossip pool. The leader does that after it has been down
+/// for a long time, because the catalog may then show dead nodes as healthy.
 ///
 /// An agent may just be slow to rejoin, so nodes for which a false alarm would do lasting harm are
 /// left out. A node with sessions would lose them, and a node that has already failed would be

@@ -99,9 +99,11 @@ impl Pushes {
     /// of these reasons:
     ///
     /// - The report could not be stored.
-    /// - The replicated state does not have the key prefixes that the node syncs yet. If the node
-    ///   is in the catalog, each further report makes the leader retry that write.
-    /// - The node has new values from a small rollout, and must keep showing that it is alive.
+    /// - The key prefixes that the node syncs are not recorded in the replicated state yet. If the
+    ///   node is in the catalog, each report makes the leader try again to record them.
+    /// - The node has received new values in a staged rollout, which advances only once the node
+    ///   has shown that it is still alive. To limit the load on the leader, this applies only while
+    ///   at most `QUICK_NODES_MAX` nodes have the values.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
         let earlier = self.reports.remove(&node);
@@ -321,9 +323,10 @@ impl Pushes {
         let followers = rollout.followers(view.catalog(), view.pushes());
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        // A node that lacks the values can still appear after all others have applied them. Its
-        // `timeout` starts at the end of `hold`, because from the start of the step its time might
-        // already be up.
+        // Once all nodes in this stage of the rollout have applied the new KV values, the leader
+        // watches their health for the time `hold`. A further node may join the stage during that
+        // time. Count its `timeout` from the end of `hold`, because counted from the start of the
+        // stage, it might already have expired.
         let timeout_start = match times.all_applied_at {
             Some(all_applied_at) => all_applied_at + hold,
             None => times.began_at,
@@ -455,7 +458,8 @@ fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
 }
 
 /// True if the nodes that have this rollout's new values should report to the leader twice a
-/// second, instead of every `REPORT_INTERVAL`.
+/// second, instead of every `REPORT_INTERVAL`. That lets the rollout advance sooner, but loads the
+/// leader, so it is done only while few enough nodes have the values.
 fn has_quick_reports(rollout: &Rollout) -> bool {
     rollout.witnesses.len() <= QUICK_NODES_MAX
 }

@@ -193,8 +193,10 @@ impl FairLimit {
             return false;
         }
 
-        // Count the request in the shares of its ACL token and its address. An empty share does not
-        // refuse the request: it only keeps the client from borrowing.
+        // The request is admitted. Also charge it to its ACL token and its address, each of which
+        // has an equal share of the overall rate limit. A used-up share is not an error here. It
+        // matters only when the overall limit is reached, because clients within their shares may
+        // then still be admitted.
         if let Some(share) = token_share {
             share.take(NO_DEBT);
         }
@@ -219,8 +221,8 @@ fn may_borrow(overall: &RateLimit, token_share: &RateLimit, address_share: &Rate
     if has_other_addresses && address_share.available < 1.0 {
         return false;
     }
-    // If no other ACL token or address is active, the client has used up the limit by itself, and
-    // may not borrow.
+    // If no other ACL token or address is active, this client alone has used up the overall limit,
+    // so it gets no requests beyond that limit.
     has_other_tokens || has_other_addresses
 }
 

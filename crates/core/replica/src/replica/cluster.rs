@@ -72,7 +72,8 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
     } else {
         Some(stored_id)
     };
-    // `is_joining` is about the gossip pool, in which a server without a cluster looks for one.
+    // `is_joining` would mean that this server is still joining the gossip pool to look for a
+    // cluster. This server is past that stage, even if it is still joining the Raft cluster.
     WantedCluster {
         id,
         is_joining: false,
@@ -179,8 +180,8 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     }
 }
 
-/// True if no user seems to have stored anything in the cluster, whatever its age. This decides
-/// only about standby, in which no server moves to another cluster.
+/// True if no user seems to have stored anything in the cluster, whatever its age. The caller uses
+/// this to decide whether a new cluster should refuse writes for the time being.
 fn is_unused(replica: &ReplicaState) -> bool {
     let view = replica.log.view();
     let moving_server = None;
@@ -293,12 +294,13 @@ pub(super) fn give_way(
     // This server decides only once it knows the whole gossip pool. The pool may contain several
     // established clusters, and the one with the most agents must be chosen.
     let decides = may_discard_log(replica, members) && replica.leadership.tasks.pool.is_complete;
-    // The tag is `New` only for a cluster that `is_disposable`.
+    // This server may delete its data only if its cluster has just started and holds no user data.
+    // Its gossip tag is `ClusterTag::New` only in that case (see `is_disposable`).
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
-    // Keep the cluster while the log has unapplied entries, because they may contain user data that
-    // is not visible yet.
+    // Do not drop this server's data to join another cluster while the log has unapplied entries,
+    // because they may contain user data that is not visible yet.
     let has_unapplied_entries = replica.log.consensus.last_index() > replica.log.apply.at();
     if !decides || cluster.is_temporary || has_unapplied_entries {
         return Ok(());
