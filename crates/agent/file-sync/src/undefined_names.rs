@@ -237,7 +237,8 @@ fn checked_arguments(
         }
         // With `default=`, as the filters `groupby` and `map` allow, an item may lack the
         // attribute.
-        _ if named.has("default") => {}
+        Check::AttributeOfEach(_) | Check::AttributeOfAny(_) | Check::OptionalAttribute(_)
+            if named.has("default") => {}
         Check::AttributeOfEach(position) => {
             let path = paths(position)?;
             for item in items() {

@@ -109,7 +109,8 @@ impl Identity {
                 ));
             }
         }
-        self.refusal().map(|_| WAITING.to_owned())
+        let is_waiting = self.refusal().is_some();
+        is_waiting.then(|| WAITING.to_owned())
     }
 }
 

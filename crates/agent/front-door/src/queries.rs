@@ -117,7 +117,7 @@ impl<'a> Queries<'a> {
     /// may keep a blocking query open. For any further service, a blocking query is replaced by a
     /// pause and a non-blocking request.
     pub async fn instances(&self, target: String) -> Result<Fetched, Error> {
-        let Some(limit) = self.polling_limit() else {
+        let Some(limit) = self.claim_blocking_or_poll() else {
             return self.api.fetch(target).await;
         };
         // `poll_target` is the URL for this service without the `index` parameter. So a `target`
@@ -134,7 +134,7 @@ impl<'a> Queries<'a> {
     /// If this service has no connection reserved for blocking queries, it shares a few connections
     /// with other services. The request then waits until one of those is free.
     pub async fn read(&self, target: String) -> Result<Fetched, Error> {
-        let _poll_permit = match self.polling_limit() {
+        let _poll_permit = match self.claim_blocking_or_poll() {
             Some(limit) => limit.polls.acquire().await.ok(),
             None => None,
         };
@@ -146,9 +146,9 @@ impl<'a> Queries<'a> {
     /// for polling.
     ///
     /// Each blocking query occupies a connection, and the agent accepts only so many. So a service
-    /// needs a permit from `limit.blocking`, which it then keeps. A balancer inside the agent's
-    /// process uses no connections, and needs no permit.
-    fn polling_limit(&self) -> Option<&'a QueryLimit> {
+    /// needs a permit from `limit.blocking`, which it then keeps, so repeated calls take no
+    /// second one. A balancer inside the agent's process uses no connections, and needs no permit.
+    fn claim_blocking_or_poll(&self) -> Option<&'a QueryLimit> {
         let limit = self.api.query_limit()?;
         if self.blocking_permit.get().is_some() {
             return None;

@@ -1,13 +1,13 @@
 //! Access control in the HTTP API. The servers authorise access to replicated data, so most
-//! requests pass through unchecked. A route's *demand* (a `Permission`) says what this agent does:
+//! requests pass through unchecked. A route's `Permission`, here called its *demand*, says what
+//! this agent does:
 //!
 //! - `Needs`, `OfPath`: it checks the access, for its own node name or for the name in the path.
 //! - `Named`, `Rows`, `Token`: the check happens later, where the data is read or written. If the
 //!   body is long, the agent tries to refuse a hopeless request early, without reading that body.
-//! - `Open`: nothing.
 //!
-//! `run` wraps each handler. It calls `check`, which fetches the caller's `Permissions` and lets
-//! `decide` compare them with the demand. `refusal_response` adds the reason to a refusal.
+//! `run` wraps each handler. `check` fetches what the caller's token grants (`Permissions`), and
+//! `decide` tests the demand against that, as a `Need`: one kind of access to one name.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -156,14 +156,10 @@ pub async fn run(
         note_anonymous(api, action.permission, &call);
     }
 
-    let checked = match action.permission {
-        Permission::Open => Ok(()),
-        // The ACL token is checked later, when the data is read or written. An early check is
-        // worthwhile only if it saves reading a long body.
-        Permission::Rows(_) | Permission::Named(..) | Permission::Token if call.body.is_short() => {
-            Ok(())
-        }
-        demand => Box::pin(check(api, demand, &call)).await,
+    let checked = if is_checked_here(action.permission, &call) {
+        Box::pin(check(api, action.permission, &call)).await
+    } else {
+        Ok(())
     };
     let audit_notes = call.notes.clone();
     let answer = match checked {
@@ -181,6 +177,20 @@ pub async fn run(
     audit_notes.denied();
     error.has_meta = is_read && denial_has_meta(route);
     refusal_response(route, error, denial, has_own_token)
+}
+
+/// Returns true if this agent checks the caller's ACL token before the route's handler runs.
+fn is_checked_here(demand: Permission, call: &Call) -> bool {
+    match demand {
+        Permission::Open => false,
+        Permission::Needs(..) | Permission::OfPath(..) => true,
+        // The ACL token is checked later, when the data is read or written. An early check is
+        // worthwhile only if it saves reading a long body.
+        Permission::Rows(_) | Permission::Named(..) | Permission::Token => {
+            let is_body_short = call.body.is_short();
+            !is_body_short
+        }
+    }
 }
 
 /// Builds the response to a request that access control has refused. If the request has brought its
@@ -202,13 +212,17 @@ fn refusal_response(
         return Err(error);
     };
     if ROUTES_WITH_BRIEF_DENIAL.contains(&route.pattern) {
-        // `Denial::ServersOnly` is used only for its message, which is just "Permission denied".
-        error.text = Denial::ServersOnly.to_string().into();
+        error.text = brief_denial_text().into();
     }
     if !has_own_token {
         return Err(error);
     }
     Ok(with_reason(error.into(), &missing))
+}
+
+/// Returns the text "Permission denied", which is the whole message of `Denial::ServersOnly`.
+fn brief_denial_text() -> String {
+    Denial::ServersOnly.to_string()
 }
 
 /// Returns true if a read on this route gets headers such as `X-Consul-KnownLeader` even when ACLs
@@ -227,8 +241,8 @@ pub async fn with_txn_reason(
     outcome: &TxnOutcome,
     reply: Reply,
 ) -> Reply {
-    // By now, `run` has given a request without an ACL token the agent's default token. So that
-    // token does not count as the request's own.
+    // As in `run`, only a request that has brought its own ACL token is told the reason. By now, a
+    // request without one carries the agent's default token, so that token does not count.
     let has_own_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
     if !has_own_token || !outcome.is_denied() {
         return reply;
@@ -312,6 +326,7 @@ fn decide(
         Permission::OfPath(resource, access) if !call.rest.is_empty() => {
             permissions.require(resource.need(access, &call.rest_text()))
         }
+        // A KV route has its key in the path, so the exact permission is already known.
         Permission::Named([Resource::Key], access) => {
             permissions.require(Resource::Key.need(access, &*key))
         }
@@ -353,6 +368,7 @@ fn note_anonymous(api: &Api, demand: Permission, call: &Call) {
             resource.need(access, &call.rest)
         }
     };
+    // A request that names nothing is recorded as needing the permission for every name.
     let need: Need<'_> = if need.name.is_empty() {
         need.and_below()
     } else {

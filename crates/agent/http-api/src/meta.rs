@@ -54,9 +54,9 @@ impl Meta {
     pub fn put(&self, mut reply: Reply) -> Reply {
         // When a Consul agent answers from its streaming cache, it sends `X-Consul-KnownLeader:
         // false` and `X-Consul-LastContact: 0`, even if there is a leader. Imitate that for the
-        // same requests (`is_streamed`). If there really is no leader, send the true values.
+        // same requests (`is_streamed`). If there really is no leader, send the true last contact.
         let hides_leader = self.is_streamed && self.known_leader;
-        let known_leader = self.known_leader && !hides_leader;
+        let known_leader = self.known_leader && !self.is_streamed;
         let last_contact_ms = if hides_leader {
             0
         } else {

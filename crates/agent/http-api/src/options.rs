@@ -54,9 +54,10 @@ impl Options {
         }
         let age_max = cached_age_max(&call.headers)?;
         // Even with `?cached`, the `Cache-Control` header can refuse an answer from the cache.
-        let may_use_cache = cached && age_max != Some(Duration::ZERO);
+        let header_refuses_cache = age_max == Some(Duration::ZERO);
+        let is_cached = cached && !header_refuses_cache;
         // The `max_stale` parameter takes precedence over the age limit in `Cache-Control`.
-        let stale_max = if may_use_cache {
+        let stale_max = if is_cached {
             stale_max.or(age_max)
         } else {
             stale_max
@@ -68,7 +69,7 @@ impl Options {
             datacenter: datacenter(params, config),
             caller: call.caller.clone(),
             consistency,
-            is_cached: may_use_cache,
+            is_cached,
             wait,
             source: Source::Http,
             client: Some(call.transfer.client),

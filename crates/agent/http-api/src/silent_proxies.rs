@@ -204,9 +204,9 @@ impl Announcements {
             .iter()
             .filter(|proxy| !proxy.checks.iter().any(|check| shows_proxy_down(check)))
             .map(|proxy| self.reporting_of(proxy))
-            .reduce(together)
-            .flatten();
-        match reporting {
+            .reduce(together);
+        // The outer `Option` is `None` if no proxy is running.
+        match reporting? {
             Some(Reporting::Complete) if hides_others => Some(Reporting::Partial),
             reporting => reporting,
         }

@@ -142,7 +142,7 @@ async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result
         return Ok(());
     }
     let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {
-        // The server is too old to know this query.
+        // The server is too old to know this query, so this check lets the event pass.
         Err(ClusterError::UnknownRequest) => None,
         rules => rules?.clone(),
     };

@@ -39,7 +39,7 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let request = decode_request(&body, &api.config.node.name).map_err(undecodable)?;
     options::own_datacenter(&call.params, &api.config)?;
     let warning = lock_delay_warning(&request);
-    let id = begin(&api, with_default_checks(request), write).await?;
+    let id = begin(&api, without_overridden_defaults(request), write).await?;
     call.notes.name("session", &id.to_string());
     let reply = Reply::json(&SessionCreated { id: id.to_string() }, layout);
     match warning {
@@ -97,7 +97,7 @@ fn decode_request(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeE
 /// A client that knows only one of the fields must be able to override that default. So if either
 /// list is empty, both are cleared. Likewise, `Checks` is cleared if it holds only `serfHealth`, so
 /// that the default is not added to the client's own `NodeChecks`.
-fn with_default_checks(request: SessionRequest) -> SessionRequest {
+fn without_overridden_defaults(request: SessionRequest) -> SessionRequest {
     let is_checks_empty = request.checks.as_ref().is_none_or(Vec::is_empty);
     let is_node_checks_empty = request.node_checks.as_ref().is_none_or(Vec::is_empty);
     let checks = if is_node_checks_empty {

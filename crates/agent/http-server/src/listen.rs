@@ -123,7 +123,8 @@ impl Stream for Socket {
                 let (socket, tls) = tls_stream.get_ref();
                 // Bytes that arrived with the end of the handshake are already decrypted. The
                 // socket does not become readable again for them.
-                if !tls.wants_read() {
+                let has_decrypted_bytes = !tls.wants_read();
+                if has_decrypted_bytes {
                     return true;
                 }
                 peek_byte(socket).await.is_some()

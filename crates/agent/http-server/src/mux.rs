@@ -1,7 +1,7 @@
 //! Finds the route for the path of a request, by the rules of Go's `ServeMux`. A path with empty,
 //! `.` or `..` segments is redirected to its clean form. Otherwise the longest matching pattern
-//! wins, and a path that lacks only a pattern's trailing slash is redirected to that pattern.
-//! Unlike in Go, the pattern `/` matches only that path.
+//! wins. If none matches, a path that lacks only a pattern's trailing slash is redirected to that
+//! pattern. Unlike in Go, the pattern `/` matches only that path.
 //!
 //! Invariant: every path has a result, and redirects do not loop.
 

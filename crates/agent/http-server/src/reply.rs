@@ -1,9 +1,11 @@
-//! HTTP responses: a status, headers and a body, whole or as a stream.
+//! HTTP responses: a status, headers and a body, whole or as a stream. A handler's `Reply` goes
+//! through `gzipped` (if the client accepts gzip), `reserve` and `into_response`, in that order.
 //!
 //! A body stays in memory until the client has read it, so large bodies share a memory budget. A
-//! `Reservation` is one body's share of that budget. `held` attaches it to the body's bytes, so
-//! that it is released when they are dropped. Requests with the same query result may share one
-//! body.
+//! `Reservation` is one body's share of that budget, and passes through three stages:
+//! 1. `server_is_done` sets it to the size of the finished body. A slow client can now be aborted.
+//! 2. `held` attaches it to the body's bytes, so that it is released when they are dropped.
+//! 3. For a cached body, which outlives the response, `client_is_done` ends the risk of an abort.
 //!
 //! Invariant: a body has one Content-Type; compressing changes neither it nor the status.
 
@@ -70,7 +72,7 @@ pub struct Reply {
     /// reserved none.
     pub reservation: Option<Reservation>,
     /// `Some` if this request built a large body and cached it for other requests. The memory for
-    /// that body is already reserved.
+    /// that body is already reserved, so `reserve` then ignores `reservation`.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -206,14 +208,7 @@ impl Reply {
             return self;
         }
 
-        // If compression fails, the result is empty and the body is sent uncompressed.
-        let compressed = match &self.packed {
-            Some(cached) => cached
-                .answer
-                .encoded(cached.form, |_| gzip(&self.body).unwrap_or_default()),
-            None => gzip(&self.body).unwrap_or_default(),
-        };
-        if !compressed.is_empty() {
+        if let Some(compressed) = self.compressed_body() {
             self.headers
                 .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
             self.body = compressed;
@@ -221,11 +216,21 @@ impl Reply {
         self
     }
 
-    /// Charges the body's size to `budget` until the client has read the response. Returns false if
-    /// the budget has no room.
+    /// Compresses the body, or takes the result from the cache. Returns `None` if that fails.
+    fn compressed_body(&self) -> Option<Bytes> {
+        // The cache holds only bytes, so a failure is stored as an empty body.
+        let gzip_or_empty = || gzip(&self.body).unwrap_or_default();
+        let compressed = match &self.packed {
+            Some(packed) => packed.answer.encoded(packed.form, |_| gzip_or_empty()),
+            None => gzip_or_empty(),
+        };
+        (!compressed.is_empty()).then_some(compressed)
+    }
+
+    /// Charges the body's size to `budget` until the client has read the response, unless the body
+    /// is small. Returns false if the budget has no room.
     ///
-    /// Small bodies are exempt. The threshold is `ANSWER_BYTES_FREE`, or `SHARED_BYTES_FREE` for a
-    /// body that other responses share. Call this after `gzipped`, which replaces the body.
+    /// Call this after `gzipped`, which replaces the body.
     pub async fn reserve(&mut self, budget: &Arc<MemoryBudget>, transfer: &Arc<Transfer>) -> bool {
         // Compression is done, so drop the pointer to the cached query result. Otherwise a slow
         // client would keep that whole result in memory.
@@ -245,8 +250,7 @@ impl Reply {
                 reservation.server_is_done(bytes);
                 reservation
             }
-            None if bytes <= ANSWER_BYTES_FREE => return true,
-            None if bytes <= SHARED_BYTES_FREE && self.shares_body() => return true,
+            None if self.is_body_exempt() => return true,
             None => {
                 let mut reservation = budget.reservation(transfer);
                 let has_room = reservation
@@ -262,9 +266,11 @@ impl Reply {
         true
     }
 
-    /// True if something else, such as another response, refers to the same bytes as `body`.
-    fn shares_body(&self) -> bool {
-        !self.body.is_unique()
+    /// True if the body is too small to be charged to the memory budget. The limit is higher if the
+    /// cache or another response refers to the same bytes.
+    fn is_body_exempt(&self) -> bool {
+        let bytes = self.body.len();
+        bytes <= ANSWER_BYTES_FREE || (bytes <= SHARED_BYTES_FREE && !self.body.is_unique())
     }
 
     pub fn into_response(self) -> Response<ReplyBody> {

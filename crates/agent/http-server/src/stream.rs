@@ -60,8 +60,8 @@ pub struct ClientStream<S> {
     heads: Heads,
     /// Present while the client reads more slowly than the response is written.
     stall: Option<Stall>,
-    /// Starts when the client closes its sending side while a response is pending, and restarts
-    /// whenever a part of the response is written. When it fires, the connection is closed.
+    /// Runs while the client has closed its sending side and a response is pending. When it fires,
+    /// the connection is closed, unless a write is blocked.
     half_close: Option<Pin<Box<Sleep>>>,
 }
 
@@ -73,8 +73,8 @@ pub struct Heads {
     bytes_max: usize,
     /// The bytes received since the last request was answered.
     bytes: usize,
-    /// The connection's request count when `bytes` was last updated. A higher count means that the
-    /// measured headers are complete.
+    /// How many requests the connection had started when `bytes` was last reset. A request starts
+    /// once its headers are complete, so a higher count means that `bytes` is out of date.
     requests: u64,
     /// The memory reserved from `budget` for a long request line and headers. It stays reserved
     /// after the request ends, because hyper's buffer never shrinks.
@@ -140,8 +140,9 @@ impl<S> ClientStream<S> {
         if is_request_incomplete {
             return Poll::Ready(());
         }
-        let has_response_pending = self.transfer.awaits_answer() || self.stall.is_some();
-        if !has_response_pending {
+        // The response is unfinished while the server still produces it, or a write is blocked.
+        let is_response_unfinished = self.transfer.awaits_answer() || self.stall.is_some();
+        if !is_response_unfinished {
             return Poll::Ready(());
         }
 
@@ -156,9 +157,9 @@ impl<S> ClientStream<S> {
             .get_or_insert_with(|| Box::pin(sleep(time_max)));
         ready!(timer.as_mut().poll(context));
 
-        // If a write is blocked, the response is ready and the client is just reading it slowly.
-        // Keep the half-closed connection open then: blocked writes have their own time limit, in
-        // `poll_overdue`.
+        // If a write is blocked, the response is ready and the client is just reading it slowly, so
+        // keep the half-closed connection open. The write side takes over: progress discards the
+        // expired timer and wakes the task, and `poll_overdue` limits how long a write may block.
         if self.stall.is_some() {
             Poll::Pending
         } else {
@@ -166,10 +167,9 @@ impl<S> ClientStream<S> {
         }
     }
 
-    /// Restarts the timer that closes the connection of a client that has shut down its sending
-    /// side. This is called whenever the response makes progress, so that a long response is not
-    /// cut off.
-    fn restart_half_close_timer(&mut self, context: &Context<'_>) {
+    /// Discards the timer of a half-closed connection, so that the next read starts a new one. This
+    /// is called whenever the response makes progress, so that a long response is not cut off.
+    fn discard_half_close_timer(&mut self, context: &Context<'_>) {
         let old_timer = self.half_close.take();
         if old_timer.is_some() {
             // Only `poll_read` starts a new half-close timer, so wake the task to make hyper call
@@ -195,7 +195,7 @@ impl<S> ClientStream<S> {
         }
         if let Poll::Ready(Ok(bytes)) = polled {
             self.transfer.moved(bytes);
-            self.restart_half_close_timer(context);
+            self.discard_half_close_timer(context);
             if let Some(stall) = &mut self.stall {
                 stall.written_bytes += bytes;
             }
@@ -217,6 +217,7 @@ impl<S> ClientStream<S> {
             stall.written_bytes = 0;
             stall.timer.as_mut().reset(Instant::now() + WRITE_STALL_MAX);
         }
+        // `poll_gives_way` becomes ready if the memory budget takes back this client's reservation.
         self.transfer.poll_gives_way(context).map(|()| too_slow())
     }
 }
@@ -239,7 +240,8 @@ impl Heads {
     pub fn take(&mut self, bytes: usize, transfer: &Arc<Transfer>) -> io::Result<()> {
         // Restart the count of header bytes if another request has begun. The count is only an
         // estimate, because one read from the socket may span two requests.
-        if transfer.requests() != self.requests {
+        let has_new_request_begun = transfer.requests() != self.requests;
+        if has_new_request_begun {
             self.bytes = 0;
             self.requests = transfer.requests();
         }
@@ -315,8 +317,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         if self.stall.is_some() {
             self.stall = None;
             // The timer of a half-closed connection may have expired while the write was blocked.
-            // Restart it, so that the server has time to send the next part of the response.
-            self.restart_half_close_timer(context);
+            // Discard it, so that the server has time to send the next part of the response.
+            self.discard_half_close_timer(context);
         }
         polled
     }

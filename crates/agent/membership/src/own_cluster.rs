@@ -118,8 +118,9 @@ fn may_be_other_agent(agent: &str, config: &RuntimeConfig) -> bool {
 /// whenever either changes. Also saves the cluster's id on disk, so that the agent still knows its
 /// cluster after a restart.
 ///
-/// `read` converts each value of the channel `cluster` to the tag to announce, and to the values
-/// that are saved as `RememberedCluster::earlier` and `RememberedCluster::size`.
+/// `read` converts each value of the channel `cluster` to three things: the tag to announce, the
+/// cluster that this agent has moved away from (if any), and the number of servers in the current
+/// cluster (0 if unknown).
 pub async fn publish<T>(
     pool: Arc<LanPool>,
     config: RuntimeConfig,

@@ -141,40 +141,42 @@ impl<'a, N: Names> Spellings<'a, N> {
         gone: &BTreeSet<String>,
     ) -> Result<Removals, SpellingError> {
         self.check_keys(wanted)?;
-        let mut removals = Removals::default();
+        let mut deleted = BTreeSet::new();
         for name in gone {
-            if let (_, Found::OwnOrAbsent(listed)) = self.find(name)? {
-                removals.deleted.insert(listed);
+            if let (_, Found::OwnOrAbsent(on_disk)) = self.find(name)? {
+                deleted.insert(on_disk);
             }
         }
 
-        // Find the wanted paths that collide with an existing path, as `db` collides with `DB` on a
+        // Find the wanted paths that clash with an existing path, as `db` clashes with `DB` on a
         // file system that ignores case.
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
                 // Keep the file of a wanted key. If the file system normalises Unicode, a deleted
                 // key may have had the same file name.
-                (_, Found::OwnOrAbsent(listed)) => {
-                    removals.deleted.remove(&listed);
+                (_, Found::OwnOrAbsent(on_disk)) => {
+                    deleted.remove(&on_disk);
                 }
                 (path, Found::OtherSpelling(other)) => occupied.push((key, path, other)),
             }
         }
+
+        let mut respelled = BTreeMap::<String, String>::new();
         for (key, path, other) in occupied {
             // A taken name is an error, unless this update deletes `other` completely. Several keys
             // may lie in the same directory `path`, so test only the first of them.
-            let is_checked = removals.respelled.contains_key(path);
-            if !is_checked && !self.is_fully_deleted(&other, &removals.deleted) {
+            let is_first_key = !respelled.contains_key(path);
+            if is_first_key && !self.is_fully_deleted(&other, &deleted) {
                 return Err(clash(key, path, Occupant::File(other)));
             }
-            removals.respelled.insert(path.to_owned(), other);
+            respelled.insert(path.to_owned(), other);
         }
-        Ok(removals)
+        Ok(Removals { deleted, respelled })
     }
 
-    /// Fails if two KV keys would collide on this file system, as `db` and `DB` may. `db/a` and
-    /// `DB/b` then collide too, because their directory can have only one of the two names.
+    /// Fails if two KV keys would clash on this file system, as `db` and `DB` may. `db/a` and
+    /// `DB/b` then clash too, because their directory can have only one of the two names.
     fn check_keys(&mut self, wanted: &[&str]) -> Result<(), SpellingError> {
         // Group the paths of all keys and of their parent directories by the directory that
         // contains them. Each path maps to the first key in which it occurs, for use in error
@@ -216,10 +218,14 @@ impl<'a, N: Names> Spellings<'a, N> {
                 continue;
             }
             // This name clashes with an earlier one. To find out which, create it alone in an empty
-            // directory, and look up each of the other names there.
-            let alone = self.create_alone(segment)?;
+            // directory, and look up each of the other names there. Only a match is an error.
+            let test_directory = self.create_alone(segment)?;
             for (other_path, other_key) in keys {
-                if other_path != path && self.disk.exists(&join(&alone, last_segment(other_path))) {
+                if other_path != path
+                    && self
+                        .disk
+                        .exists(&join(&test_directory, last_segment(other_path)))
+                {
                     let other = Occupant::Key {
                         path: (*other_path).into(),
                         key: (*other_key).into(),
@@ -235,64 +241,70 @@ impl<'a, N: Names> Spellings<'a, N> {
     /// test file. Most file systems do not, and the caller can then skip creating a test file for
     /// each key.
     fn ignores_spelling(&mut self) -> io::Result<bool> {
-        let alone = self.create_alone("a\u{e9}")?;
+        let test_directory = self.create_alone("a\u{e9}")?;
         let other_case = "A\u{e9}";
         let decomposed_accent = "ae\u{301}";
         Ok([other_case, decomposed_accent]
             .iter()
-            .any(|other| self.disk.exists(&join(&alone, other))))
+            .any(|other| self.disk.exists(&join(&test_directory, other))))
     }
 
     /// Looks up `name` on disk, one path segment at a time. Stops at the first segment whose name
     /// on disk differs in case or Unicode normalisation. Returns the part of `name` that was
     /// examined, and what was found there.
     fn find<'n>(&mut self, name: &'n str) -> io::Result<(&'n str, Found)> {
-        let mut listed = String::new();
+        let mut on_disk = String::new();
         for path in paths(name) {
-            match self.find_last(&join(&listed, last_segment(path)))? {
-                Found::OwnOrAbsent(stored) => listed = stored,
+            match self.find_last(&join(&on_disk, last_segment(path)))? {
+                Found::OwnOrAbsent(longer) => on_disk = longer,
                 other @ Found::OtherSpelling(_) => return Ok((path, other)),
             }
         }
-        Ok((name, Found::OwnOrAbsent(listed)))
+        Ok((name, Found::OwnOrAbsent(on_disk)))
     }
 
     /// Looks up the last segment of `path`. All earlier segments must already match the names on
     /// disk exactly, including their case and Unicode normalisation.
     fn find_last(&mut self, path: &str) -> io::Result<Found> {
-        if !self.is_alias(path) {
-            return Ok(Found::OwnOrAbsent(path.to_owned()));
-        }
+        let found = if self.is_alias(path) {
+            self.entry_behind_alias(path)?
+        } else {
+            None
+        };
+        Ok(found.unwrap_or_else(|| Found::OwnOrAbsent(path.to_owned())))
+    }
+
+    /// Finds the directory entry that the alias `path` opens. That entry is the key's own file if
+    /// the file system itself changes the spelling of `path` when it creates the file.
+    ///
+    /// Returns `None` if the directory cannot be listed, or no listed entry matches. The file may
+    /// have been created after the directory was listed.
+    fn entry_behind_alias(&mut self, path: &str) -> io::Result<Option<Found>> {
         let disk = self.disk;
         let (directory, segment) = split(path);
-        let alone = self.create_alone(segment)?;
+        let test_directory = self.create_alone(segment)?;
         // Read back the name under which the file system has stored our test file. It may differ
         // from `segment`. For example, HFS+ stores an accented letter as two characters.
-        let stored = disk.list(&alone)?;
-        let Some(entries) = self.listing(directory) else {
-            return Ok(Found::OwnOrAbsent(path.to_owned()));
+        let test_entries = disk.list(&test_directory)?;
+        let Some(real_entries) = self.listing(directory) else {
+            return Ok(None);
         };
         // A macOS companion file `._NAME` must not be taken for `NAME`, nor the other way round.
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == segment.starts_with(COMPANION_PREFIX)
         };
-        // `stored` shows how the file system spells `segment` when it creates a file of that name.
-        // An existing entry with exactly that spelling is therefore this key's file.
-        if let Some(entry) = stored.intersection(entries).find(is_candidate) {
-            return Ok(Found::OwnOrAbsent(join(directory, entry)));
+        // An existing entry that is spelled exactly like the test file is this key's own file.
+        if let Some(entry) = test_entries.intersection(real_entries).find(is_candidate) {
+            return Ok(Some(Found::OwnOrAbsent(join(directory, entry))));
         }
         // Find the directory entry that the file system treats as the same name as `segment`. It
         // most likely differs from `segment` only in case, so try those entries first.
-        let likely = entries
+        let likely = real_entries
             .iter()
             .filter(|entry| entry.eq_ignore_ascii_case(segment));
-        let mut candidates = likely.chain(entries).filter(is_candidate);
-        match candidates.find(|entry| disk.exists(&join(&alone, entry))) {
-            Some(other) => Ok(Found::OtherSpelling(join(directory, other))),
-            // No listed entry matches, so no other spelling is known. The file may have been
-            // created after the directory was listed.
-            None => Ok(Found::OwnOrAbsent(path.to_owned())),
-        }
+        let mut candidates = likely.chain(real_entries).filter(is_candidate);
+        let other = candidates.find(|entry| disk.exists(&join(&test_directory, entry)));
+        Ok(other.map(|other| Found::OtherSpelling(join(directory, other))))
     }
 
     /// Returns true if this file, or every file below this directory, is in `deleted`. A macOS
@@ -351,12 +363,12 @@ impl<'a, N: Names> Spellings<'a, N> {
 }
 
 /// Refuses a key that differs only in the case of ASCII letters from another key, or from an
-/// existing file in `kept`. Two names clash only if `ignores_case` returns true for the directory
+/// existing file in `kept`. Two names clash only if `is_case_blind` is true for the directory
 /// that contains them.
 pub(super) fn check_case<'n>(
     wanted: impl Iterator<Item = &'n str>,
     kept: impl Iterator<Item = &'n str>,
-    ignores_case: impl Fn(&str) -> bool,
+    is_case_blind: impl Fn(&str) -> bool,
 ) -> Result<(), SpellingError> {
     let lower_case = |path: &'n str| (directory_of(path), last_segment(path).to_ascii_lowercase());
     // Maps each path, with its last segment in lower case, to the first actual path seen for it and
@@ -375,8 +387,10 @@ pub(super) fn check_case<'n>(
             if other == path {
                 continue;
             }
+            // Test each directory only once. One that ignores case ends this function, so the
+            // directories that were tested earlier all tell the two names apart.
             let is_untested = tested_directories.insert(directory);
-            if is_untested && ignores_case(directory) {
+            if is_untested && is_case_blind(directory) {
                 let other = match other_key {
                     Some(key) => Occupant::Key {
                         path: other.into(),

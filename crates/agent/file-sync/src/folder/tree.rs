@@ -135,11 +135,13 @@ impl Tree {
             Err(error) if error.kind() == io::ErrorKind::NotFound || is_other_type(&error) => {
                 Ok(None)
             }
-            found => Ok(Some(FileType::from_raw_mode(found?.st_mode))),
+            Err(error) => Err(error),
+            Ok(stat) => Ok(Some(FileType::from_raw_mode(stat.st_mode))),
         }
     }
 
-    /// Returns the paths of all entries in a directory, each prefixed with the directory's name.
+    /// Returns the paths of all entries in a directory, each as `{name}/{entry}`. The root's
+    /// name is empty, so its entries begin with a slash.
     pub fn entries(&self, name: &str) -> io::Result<Vec<String>> {
         // The root is opened again, as a duplicated handle would resume at the end of the last
         // listing.

@@ -36,6 +36,9 @@ const LAST_CONTACT_MS_MAX: u64 = 15_000;
 /// it. Even a new cluster registers its own servers in less time.
 const EMPTY_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// The state that is carried from one stream to the next. After a failed request, the position and
+/// the pending update are kept. After a denial or another error, the feed starts over with a
+/// snapshot.
 #[derive(Default)]
 pub(super) struct CatalogFeed {
     events: EventReader<Response>,
@@ -74,14 +77,27 @@ impl CatalogFeed {
             self.events.rewind();
             self.has_snapshot = false;
         }
-        // Status 500 may mean that the cluster has no leader. Without a snapshot, alternate between
-        // stale and normal reads: an outdated catalog is better than none, but a leader may have
-        // been elected in the meantime.
-        let may_lack_leader = error.status() == Some(500);
-        let was_stale = self.is_stale;
-        self.is_stale = may_lack_leader && !self.has_snapshot && !was_stale;
+        self.is_stale = self.should_try_stale(&error);
         self.collector.is_cut_off = false;
         error
+    }
+
+    /// Decides whether the stream that follows `error` allows a stale read.
+    ///
+    /// Without a leader and without a snapshot, stale and normal reads alternate: an outdated
+    /// catalog is better than none, but a leader may have been elected in the meantime.
+    fn should_try_stale(&self, error: &CatalogError) -> bool {
+        let may_lack_leader = error.status() == Some(500);
+        if self.has_snapshot || !may_lack_leader {
+            return false;
+        }
+        !self.is_stale
+    }
+
+    /// Returns true if the first snapshot is empty and came from a stale read. The server that
+    /// answered may never have had contact with a leader, and so may lack the cluster's data.
+    fn is_snapshot_doubtful(&self) -> bool {
+        self.is_stale && !self.has_snapshot && self.collector.is_catalog_empty()
     }
 
     /// Closes the current stream, so that the next one is opened with the current token.
@@ -99,14 +115,10 @@ impl CatalogFeed {
             let open = |from| ready(Ok(Response::open(reader, from, is_stale)));
             let event = self.events.next(open, pause).await?;
             if let Some(update) = self.collector.add(&event, &reader.settings)? {
-                // Reject the first snapshot if it is empty and came from a stale read. The server
-                // that answered may never have had contact with a leader, and so may lack the
-                // cluster's data.
-                let is_catalog_empty = self.collector.empty_since.is_some();
-                let may_be_cut_off = is_stale && !self.has_snapshot && is_catalog_empty;
-                if may_be_cut_off {
+                if self.is_snapshot_doubtful() {
                     return Err(CatalogError::CutOff);
                 }
+                // The feed begins with a snapshot, so that is the first update to be completed.
                 self.has_snapshot = true;
                 // `permit` is an error only if the receiver is gone, so nobody needs the update.
                 if let Ok(permit) = permit
@@ -154,13 +166,29 @@ impl EventStream for Response {
 }
 
 impl Collector {
-    /// Adds an event of the change stream to the pending update. A catalog write or a snapshot can
-    /// span several events. If this event is the last of them, returns the finished update.
+    /// Returns true if no service instance has arrived since the last snapshot began.
+    fn is_catalog_empty(&self) -> bool {
+        self.empty_since.is_some()
+    }
+
+    /// Adds an event to the pending update. Returns the update if this event finishes it.
     fn add(
         &mut self,
         event: &RawEvent,
         settings: &Settings,
     ) -> Result<Option<Update>, CatalogError> {
+        let is_complete = self.apply(event, settings)?;
+        // An update must end at an event with an id, because a broken stream resumes from the last
+        // id.
+        if !is_complete || event.id.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(std::mem::take(&mut self.update)))
+    }
+
+    /// Applies one event of the feed. Returns true if no catalog write or snapshot is left half
+    /// received, and false if that is not known or more events of one must follow.
+    fn apply(&mut self, event: &RawEvent, settings: &Settings) -> Result<bool, CatalogError> {
         let is_complete = match event.name.as_str() {
             "reset" => {
                 self.begin_snapshot(&decode::<Reset>(event)?);
@@ -198,12 +226,7 @@ impl Collector {
             // Ignore other kinds of events, which a newer agent may send.
             _ => false,
         };
-        // An update must end at an event with an id, because a broken stream resumes from the last
-        // id.
-        if !is_complete || event.id.is_none() {
-            return Ok(None);
-        }
-        Ok(Some(std::mem::take(&mut self.update)))
+        Ok(is_complete)
     }
 
     /// Discards the pending update, because the agent is about to resend the whole catalog.

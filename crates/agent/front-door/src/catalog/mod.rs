@@ -76,6 +76,7 @@ impl Reader {
         // other failure, this function must pause before the next attempt.
         let feed_will_pause = has_feed && matches!(error, CatalogError::Request(_));
         if !has_feed {
+            // Forget the feed's position and failures, so that the next attempt starts afresh.
             *feed = CatalogFeed::default();
             // The agent has no `/v1/feed`, so fall back to `lists::round`. It reads the whole
             // catalog through the ordinary endpoints, updates the load balancer's error status, and

@@ -52,9 +52,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let requested = Options::parse(&call, &api.config)?.read;
     common::refuse_blocked(&api, &prefix.to_string())?;
-    // `steps` is the index of the last change to the rollouts that the client has seen. A blocking
-    // query with index 0 would return at once, so use at least 1.
-    let seen_rollouts_index = Index(number(&call, "steps")?.unwrap_or_default().max(1));
+    let seen_rollouts_index = parse_rollouts_index(&call)?;
 
     // With a `Wait`, each of these reads is a blocking query. With `None`, it answers at once.
     let stale_read = |wait| Read {
@@ -99,7 +97,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // and remove their files.
     require_read(&api, &call, &prefix).await?;
 
-    let (rollouts_result, origin_proof) = tokio::join!(
+    let (rollouts_result, origin_result) = tokio::join!(
         read_rollouts(None),
         api.cluster
             .read(query::keys_origin(prefix.clone()), stale_read(None))
@@ -118,26 +116,24 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let stored = stored_rows.shared().answer();
     // The origin identifies the cluster that the keys come from. When a key disappears, the client
     // compares it with the previous origin, to tell a deletion from a rebuilt or restored cluster.
-    let origin = match origin_proof {
+    let origin = match origin_result {
         // An older server does not report an origin at all.
         Err(ClusterError::UnknownRequest) => None,
         // The default origin, with an empty cluster id, means "unknown for this read".
         Err(_) => Some(KeysOrigin::default()),
-        // The cluster's identity and the keys were read separately, and the cluster could have been
-        // rebuilt in between. As a spot check, `of` returns "unknown" unless both reads saw the
-        // same first key.
-        Ok(proof) => Some(proof.of(&stored_rows)),
+        // The origin and the keys were read separately, and the cluster could have been rebuilt in
+        // between. As a spot check, `of` returns "unknown" unless both reads saw the same first
+        // key, created at the same index.
+        Ok(found) => Some(found.of(&stored_rows)),
     };
-    // This agent's copy of the keys is too old if no Raft log entry has been applied to it, or if
-    // it lacks the values of a finished rollout, in which case `rollouts.apply` returns `None`.
-    let has_applied_entries = stored.at.0 > 0;
-    let with_rollouts = rollouts.apply(stored.index, &stored_rows);
-    let Some((version, rows)) = with_rollouts.filter(|_| has_applied_entries) else {
-        return Err(HttpError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "this agent does not have the keys yet",
-        ));
-    };
+    let last_applied_entry = stored.at;
+    if last_applied_entry.0 == 0 {
+        return Err(keys_not_here_yet());
+    }
+    // `apply` returns `None` if the stored keys still lack the values of a finished rollout.
+    let (version, rows) = rollouts
+        .apply(stored.index, &stored_rows)
+        .ok_or_else(keys_not_here_yet)?;
 
     let keys = rows.iter().map(|row| pair(row)).collect();
     let node_keys = NodeKeys {
@@ -157,6 +153,20 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     .await
 }
 
+/// Parses the parameter `steps`: the index of the last change to the rollouts that the client has
+/// seen. The result is at least 1, because a blocking query with index 0 would return at once.
+fn parse_rollouts_index(call: &Call) -> Result<Index, HttpError> {
+    Ok(Index(number(call, "steps")?.unwrap_or_default().max(1)))
+}
+
+/// The error for a read that this agent's copy of the KV store is too old to answer.
+fn keys_not_here_yet() -> HttpError {
+    HttpError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "this agent does not have the keys yet",
+    )
+}
+
 /// Makes a read of the stored keys wait until they include the values of the finished rollouts. The
 /// node may already use those values, and a stale read must not take it back to the old ones.
 fn wait_for_finished(rollouts: &NodeSteps) -> Wait {
@@ -172,8 +182,8 @@ fn wait_for_finished(rollouts: &NodeSteps) -> Wait {
 /// This ends a blocking query, because indexes from one cluster are meaningless in another. It
 /// never completes if `expected_id` is empty.
 async fn cluster_may_be_replaced(api: &Api, expected_id: &str, read: Read) {
-    // This agent's gossip tags identify its cluster. Any change to them ends the wait, without a
-    // new check of the id: ending a blocking query early is harmless.
+    // This agent announces its cluster in its own gossip tags. A change to any of its tags ends the
+    // wait, without a new check of the id: ending a blocking query early is harmless.
     let own_tags = |members: &Members| {
         members
             .get(api.config.node.name.as_str())
@@ -194,6 +204,7 @@ async fn cluster_may_be_replaced(api: &Api, expected_id: &str, read: Read) {
             return;
         }
     }
+    // No replacement can be detected, so leave it to the other reads to end the blocking query.
     std::future::pending::<()>().await;
 }
 

@@ -25,20 +25,17 @@ use super::declared::{Declarations, needed_for};
 use super::neighbourhood::CatalogPart;
 use crate::internal_ui::summaries;
 
-/// The kinds of services that have a topology.
+/// The kinds of services that have a topology. An ordinary service has an empty kind.
 const KINDS: [&str; 3] = ["", "typical", "ingress-gateway"];
 
 /// Reads the configuration entries and the catalog to find a service's neighbours, and responds
 /// with a summary of each.
 pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_or(messages::MISSING_SERVICE_NAME)?;
-    let kind = call.params.find("kind");
-    let kind = kind.ok_or_else(|| HttpError::bad(messages::MISSING_SERVICE_KIND))?;
-    if !KINDS.contains(&kind) {
-        return Err(HttpError::bad(messages::unsupported_service_kind(kind)));
-    }
+    check_kind(&call)?;
     let options = Options::parse(&call, &api.config)?;
-    let all_entries = query::entries(EntryQuery::List(String::new()));
+    let any_entry_kind = String::new();
+    let all_entries = query::entries(EntryQuery::List(any_entry_kind));
     // No node has an empty name, so the node query returns no rows. Its purpose is to get, and to
     // block on, the index of the whole catalog.
     let no_node = query::node_info(NodeName::default());
@@ -50,12 +47,13 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     let entries = &EntryTables::of(&entry_rows);
     let datacenter = &api.config.node.datacenter;
 
-    // Find the pairs of a calling and a called service that involve this service.
-    let caller_catalog = CatalogPart::read(&api, needed_for(entries, &name), &options).await?;
+    // Find the pairs of a calling and a called service that involve this service. Sidecars declare
+    // such calls as upstreams, so first read the part of the catalog that has those sidecars.
+    let declaring_catalog = CatalogPart::read(&api, needed_for(entries, &name), &options).await?;
     let mut memory = AnswerMemory::new(&api, &call);
     let declarations = Declarations {
         entries,
-        catalog: &caller_catalog.instances,
+        catalog: &declaring_catalog.instances,
         datacenter,
     };
     let pairs = declarations.pairs(Some(&name), &mut memory)?.pairs;
@@ -66,22 +64,28 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         names.push(&pair.source);
         names.push(&pair.destination);
     }
-    let neighbours = caller_catalog.with_services(&api, names, &options).await?;
+    let neighbours = declaring_catalog
+        .with_services(&api, names, &options)
+        .await?;
 
-    // During an outage, a client agent answers the reads for `caller_catalog` and `neighbours` from
-    // its cache. Their data may then be older than the response headers in `meta` claim. Adjust
-    // `meta` so that it reports the oldest index and the longest time since contact with the
-    // leader.
+    // During an outage, a client agent answers the two catalog reads from its cache, so their data
+    // may be older than `meta` claims. Report the oldest index and the longest time since contact
+    // with the leader.
+    //
+    // `meta.index` covers both the catalog and the configuration entries. A catalog read is
+    // outdated only if it is behind the catalog's own index.
     let catalog_index = catalog_index_answer.shared().answer().index.0;
-    for part in [&caller_catalog, &neighbours] {
+    for part in [&declaring_catalog, &neighbours] {
         let part_meta = api.meta(part.instances.shared(), &options);
         meta.last_contact_ms = meta.last_contact_ms.max(part_meta.last_contact_ms);
-        if part_meta.index < catalog_index {
+        let is_outdated = part_meta.index < catalog_index;
+        if is_outdated {
             meta.index = meta.index.min(part_meta.index);
         }
     }
-    meta.is_filtered = caller_catalog.is_filtered() || neighbours.is_filtered();
+    meta.is_filtered = declaring_catalog.is_filtered() || neighbours.is_filtered();
 
+    // Leave out calls to other datacenters. For incoming calls, `leads_to` does that itself.
     let outgoing = pairs.iter().filter(|pair| {
         let is_local = pair.datacenter.is_empty();
         pair.is_from(&name) && is_local
@@ -89,6 +93,7 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     let incoming = pairs.iter().filter(|pair| pair.leads_to(&name));
     let summarize = |names: Vec<&str>| summaries_of(&names, &neighbours.instances, datacenter);
     let own_protocol = entries.find_or_empty::<ServiceDefaults>(&name).protocol;
+    // `known` is `None` if the protocol is unset, or is a word that this version does not know.
     let protocol = own_protocol.or(entries.proxy_defaults().protocol()).known();
     let topology = ServiceTopology {
         protocol: protocol.unwrap_or_default().to_string(),
@@ -100,6 +105,16 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         filtered_by_acls: meta.is_filtered,
     };
     Ok(meta.put(memory.json(&topology)?))
+}
+
+/// Requires the parameter `kind` to be one of `KINDS`. The response does not depend on its value.
+fn check_kind(call: &Call) -> Result<(), HttpError> {
+    let kind = call.params.find("kind");
+    let kind = kind.ok_or_else(|| HttpError::bad(messages::MISSING_SERVICE_KIND))?;
+    if !KINDS.contains(&kind) {
+        return Err(HttpError::bad(messages::unsupported_service_kind(kind)));
+    }
+    Ok(())
 }
 
 /// The summaries of these services, which include the checks of their sidecars.

@@ -86,8 +86,9 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
         datacenter,
     };
     let mut pairs = SortedMap::<Pair, Evidence>::new();
-    // `all_entries.memory` began by counting the entries, and goes on to count the whole response.
-    let declared = declarations.pairs(service, &mut all_entries.memory)?;
+    // The memory account that began with the entries goes on to count the whole response.
+    let response_memory = &mut all_entries.memory;
+    let declared = declarations.pairs(service, response_memory)?;
     for pair in declared.pairs {
         pairs.entry(pair).or_default().is_declared = true;
     }
@@ -95,8 +96,7 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
     // Add the calls that proxies have reported to the leader.
     let Reported { list, span } = read_reported(&api, &request.caller, service).await?;
     for calls in list.pairs {
-        let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
-        all_entries.memory.add(PAIR_BYTES + points * POINT_BYTES)?;
+        response_memory.add(estimated_bytes(&calls))?;
         let pair = Pair {
             destination: calls.destination.clone(),
             source: calls.source.clone(),
@@ -106,10 +106,8 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
     }
 
     let filter = RowFilter::new(&permissions);
-    pairs.retain(|Pair { destination, .. }, _| {
-        destination == WILDCARD || filter.shows(Resource::Intention, destination)
-    });
-    let via = routed_callers(declared.via, &filter);
+    remove_hidden(&mut pairs, &filter);
+    let redirected_callers = routed_callers(declared.via, &filter);
 
     // Reported pairs may name services that the first catalog read did not cover. So read the
     // instances and sidecars of all services in `pairs`, and use only that result from here on.
@@ -126,6 +124,7 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
     // traffic statistics, and in the catalog read.
     let is_filtered = filter.is_filtered() || list.is_filtered || acls_hide_instances;
 
+    // Overflow entries are not real pairs, so remove them before the pairs are described.
     let incomplete = remove_overflow(&mut pairs);
 
     let intention_entries = Entries::read(&api, &request, intentions_query(&pairs)).await?;
@@ -151,10 +150,24 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
         pairs,
         incomplete,
         services,
-        via,
+        via: redirected_callers,
         span,
     })?;
     Ok(mark_filtered(reply, is_filtered))
+}
+
+/// Estimates the memory that a pair takes in the response, with its history of the last hour.
+fn estimated_bytes(calls: &PairCalls) -> usize {
+    let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
+    PAIR_BYTES + points * POINT_BYTES
+}
+
+/// Removes the pairs whose destination's intentions the API client may not read. The destination
+/// `*` is kept: it is not a service, but an overflow entry, which `remove_overflow` handles.
+fn remove_hidden(pairs: &mut SortedMap<Pair, Evidence>, filter: &RowFilter<'_>) {
+    pairs.retain(|Pair { destination, .. }, _| {
+        destination == WILDCARD || filter.shows(Resource::Intention, destination)
+    });
 }
 
 /// Returns true if the called service of `pair` is in this agent's datacenter.
@@ -176,6 +189,7 @@ fn remove_overflow(pairs: &mut SortedMap<Pair, Evidence>) -> Vec<String> {
 /// Builds the query for the intentions of all called services in `pairs`.
 fn intentions_query(pairs: &SortedMap<Pair, Evidence>) -> EntryQuery {
     let mut destinations: Vec<_> = pairs.keys().map(|pair| pair.destination.clone()).collect();
+    // Pairs are sorted by destination first, so equal destinations are adjacent.
     destinations.dedup();
     EntryQuery::Intentions {
         services: destinations,
@@ -358,8 +372,9 @@ fn describe_services(
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
             Some(Reporting::Silent) => false,
-            // Gossip does not show whether this service's proxies all report their calls. So go by
-            // whether the leader has actually received a report from one of them.
+            // Only some proxies are known to report their calls, or gossip says nothing about them
+            // (`None`). So go by whether the leader has actually received a report from one of
+            // them.
             Some(Reporting::Partial) | None => seen_reporting.contains(name),
         };
         let service = TrafficService {

@@ -2,9 +2,10 @@
 //! server carries the request out in its gossip pools: the LAN pool of the datacenter's agents, and
 //! the WAN pool, which the servers of all datacenters share.
 //!
-//! Invariant: a key is made primary or removed only after every datacenter has confirmed that it
-//! can apply the change. A datacenter that missed it could no longer talk to the others. So `run`
-//! first calls `check_all`, which collects the obstacles to such a change, and then `carry_out`.
+//! Invariant: a key is made primary or removed only if no datacenter has an obstacle to the change,
+//! because one that missed it could no longer talk to the others. So `run` calls `check_all` before
+//! `carry_out`. The LAN pool of a remote datacenter that rejects the caller's ACL token is skipped
+//! by both, and keeps its old keys.
 //!
 //! Source: recordings status/basic, status/paths, and recordings of Consul 1.8.7.
 
@@ -168,8 +169,14 @@ async fn check_all(
     }
 }
 
-/// Returns the reasons why the agents of a datacenter could not apply the key change. Only an empty
-/// list lets the change go ahead: `check_all` turns an error into one more reason.
+/// Returns the reasons why a datacenter could not apply the key change. It blocks the change if:
+///
+/// - WAN gossip considers all its servers failed, or considers a running server failed;
+/// - it has no leader;
+/// - it is remote, and cannot list its keys;
+/// - it is remote, its agents' keys do not allow the change, and the caller may change them.
+///
+/// An error blocks the change too: `check_all` turns it into a reason.
 async fn obstacles(
     local_api: &Api,
     datacenter: &Datacenter,
@@ -196,6 +203,7 @@ async fn obstacles(
         return Ok(NO_OBSTACLES);
     };
     check_leader(&remote_api).await?;
+
     // List the remote datacenter's gossip keys, to check that its agents can apply the key change.
     let list = KeyringRequest {
         action: KeyAction::List,
@@ -208,12 +216,10 @@ async fn obstacles(
         return Ok(NO_OBSTACLES);
     };
     let obstacles = listed.obstacles(request.action, request.key.expose());
-    if obstacles.is_empty() {
-        return Ok(NO_OBSTACLES);
-    }
-    // A datacenter that could not even list its keys is failing, and blocks the key change. Return
-    // before the check below, which ignores a datacenter where the caller may not write.
-    if listed.report.is_err() {
+    // A datacenter that could not even list its keys is failing. It blocks the key change whatever
+    // the caller's permissions there are.
+    let is_failing = listed.report.is_err();
+    if obstacles.is_empty() || is_failing {
         return Ok(obstacles);
     }
     // If the caller's token lacks `keyring:write` in the remote datacenter, the key change skips
@@ -310,6 +316,7 @@ async fn carry_out(
                 .map(|report| outcome(datacenter, Ok(report)))
                 .collect()
         }
+        // The server has reported on no gossip pool, so assume that it has none.
         _ => {
             return Err(HttpError::internal(
                 "gossip is disabled: ports.serf_lan is -1",
@@ -333,11 +340,12 @@ async fn carry_out(
     Ok(outcomes)
 }
 
-/// Carries out a keyring request in another datacenter, and returns the result for that
-/// datacenter's LAN gossip pool. Returns `None` if the response contains no such result.
+/// Carries out a keyring request in another datacenter, and returns the outcome for that
+/// datacenter's LAN gossip pool. A failed call is an outcome too, with an error as its `report`.
 ///
-/// Also returns `None` if that datacenter rejects the caller's ACL token. The operator must then
-/// repeat the request there, with a token that is valid in that datacenter.
+/// Returns `None` if the datacenter is to be skipped, because its response has no report or because
+/// it rejects the caller's ACL token. In the second case, the operator must repeat the request
+/// there, with a token that is valid in that datacenter.
 async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Option<PoolOutcome> {
     let datacenter = api.config.node.datacenter.clone();
     // The local server has already dealt with the WAN pool, so confine this request to the remote
@@ -358,6 +366,7 @@ async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Opt
             );
             return None;
         }
+        // `explain` passes the error on, and adds the cause if it is "no leader".
         Err(error) => api.explain(Err(error.into())).await,
     };
     Some(PoolOutcome {

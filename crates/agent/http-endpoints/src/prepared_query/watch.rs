@@ -93,8 +93,9 @@ async fn any_change(api: &Api, dependencies: &Dependencies, read: &Read) {
     select_all(waits).await;
 }
 
-/// Waits until data that a prepared query depends on has changed. `query` reads that data in
-/// `datacenter`, and `index` is the data's index at the last run of the prepared query.
+/// Waits until data that a prepared query depends on may have changed. The wait also ends after
+/// `QUIET_TIME_MAX`, or shortly after a failed read. `query` reads that data in `datacenter`, and
+/// `index` is the data's index at the last run of the prepared query.
 ///
 /// `index` is `None` if `datacenter` did not answer during that run. This function then waits until
 /// the datacenter answers again.

@@ -158,6 +158,7 @@ impl LanPool {
             event_time: AtomicU64::new(EVENT_TIME_FIRST),
             has_answer: watch::Sender::default(),
             found: broadcast::Sender::new(FOUND_WAITING_MAX),
+            // A server that asks for standby starts out not serving Consul's agents.
             answers_consul_agents: watch::Sender::new(!asks_for_standby),
             is_settled: watch::Sender::default(),
         })
@@ -187,6 +188,8 @@ impl LanPool {
         Box::pin(self.join_until_given_up(config, datacenter))
     }
 
+    /// Keeps the `retry_join` attempts and the rejoining of remembered agents running, until
+    /// `await_giving_up` returns.
     async fn join_until_given_up(&self, config: &JoinConfig, datacenter: &str) -> Failure {
         let Some(gossip) = &self.gossip else {
             return pending().await;
@@ -195,11 +198,13 @@ impl LanPool {
         let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
         let loss_message = format!("no other server of datacenter {datacenter:?} answers");
 
+        // The `retry_join` entries that have not turned out to be this agent itself. The set is
+        // kept when the attempts are paused and started again.
         let other_agents: SortedSet<&str> = config.agents.iter().map(String::as_str).collect();
         let other_agents = &Mutex::new(other_agents);
         let join = |agent| {
             let on_answer = move |names: Vec<NodeName>| {
-                self.record_retry_join_answer(gossip, other_agents, agent, names);
+                self.on_retry_join_answer(gossip, other_agents, agent, names);
             };
             keep_joining_agent(
                 gossip,
@@ -214,9 +219,9 @@ impl LanPool {
             join_all(config.agents.iter().map(|agent| join(agent)))
         });
         let rejoins = self.rejoin_and_remember(gossip, interval);
+        let endless_joining = async { tokio::join!(joins, rejoins) };
         tokio::select! {
-            // This branch keeps the attempts to join the pool running, and never completes.
-            _ = async { tokio::join!(joins, rejoins) } => {}
+            _ = endless_joining => {}
             () = self.await_giving_up(config) => {}
         }
         let retry_max = config.retry_max;
@@ -228,7 +233,7 @@ impl LanPool {
     ///
     /// `other_agents` holds the entries that have not turned out to be this agent. If none remains,
     /// and no agent is remembered from before a restart, this agent knows that it is alone.
-    fn record_retry_join_answer(
+    fn on_retry_join_answer(
         &self,
         gossip: &Gossip,
         other_agents: &Mutex<SortedSet<&str>>,
@@ -305,6 +310,7 @@ impl LanPool {
         self.found.subscribe()
     }
 
+    /// Records that a join has been answered, and tells the subscribers of `found` by whom.
     fn record_answer(&self, names: Vec<NodeName>) {
         self.has_answer.send_replace(true);
         for name in names {
@@ -334,7 +340,8 @@ impl LanPool {
         always_false
     }
 
-    /// Waits until an agent in `retry_join` has answered, or has turned out to be this one.
+    /// Waits until a join has been answered, whether it came from `retry_join` or from an operator.
+    /// A `retry_join` entry that turns out to be this agent counts too.
     pub async fn answered(&self) {
         // The wait fails only if the pool has been dropped.
         let _ = self
@@ -419,6 +426,7 @@ impl LanPool {
         };
         let different_clusters =
             cluster_identity::apart(&self.members.borrow(), [&self.name, &name]);
+        // The gossip join itself has succeeded, even if the two agents are in different clusters.
         self.record_answer(vec![name.clone()]);
         let Some([own_cluster, other]) = different_clusters else {
             return Ok(());

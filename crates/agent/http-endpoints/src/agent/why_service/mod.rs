@@ -4,7 +4,7 @@
 //! The handler reads and selects the instances, and lets the `state` crate decide on each. It then
 //! adds what only this agent knows: its *unsynced* instances, which are registered here but not in
 //! the catalog yet, the recent runs of its checks, and its load balancers. With `?fold`, each
-//! instance is shown together with its sidecar proxy.
+//! instance is shown together with its sidecar proxy, found among the service's mesh endpoints.
 
 mod details;
 
@@ -68,8 +68,11 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         meta,
     } = read_service(&api, &name, with_sidecars, &options).await?;
     let sidecars_unknown = with_sidecars && endpoints.is_none();
-    let endpoints = endpoints.as_deref().map_or(&[][..], Vec::as_slice);
-    let (selected, total) = select(&in_catalog, endpoints, &call.params)?;
+    let sidecars = endpoints.as_deref().map_or(&[][..], Vec::as_slice);
+    let Selection {
+        selected,
+        total_if_paged,
+    } = select(&in_catalog, sidecars, &call.params)?;
 
     // Each instance repeats the checks of its node, so the response can be large. Reserve memory.
     let bytes = response_bytes(&selected);
@@ -81,12 +84,12 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
     // Read the permissions only now, because they may have changed during a blocking query.
     let permissions = access::permissions(&api, &call.caller).await?;
-    let local = match &api.local {
+    let readable_local = match &api.local {
         Some(local) if permissions.allows(Resource::Node.read(own_node)) => Some(local),
         _ => None,
     };
     let mut unsynced_rows = Vec::new();
-    if let Some(local) = local {
+    if let Some(local) = readable_local {
         // Instances that have not reached the catalog yet are appended to the first page, even
         // beyond `limit`. Later pages do not repeat them.
         if !call.params.has("offset") {
@@ -101,28 +104,26 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         add_dns_name_problems(&name, instance);
     }
 
+    // A service is known if it is in the catalog, or if this agent has an unsynced instance of it.
     let known = !instances.is_empty() || !in_catalog.is_empty();
     let nearest = if known {
         Vec::new()
     } else {
         similar_names(&api, &name, &options).await?
     };
-    let removed = match local {
+    let removed = match readable_local {
         Some(local) if !known => removal(local, &permissions, &name),
         _ => None,
     };
 
-    let mut balancers = api.monitoring.load_balancers.status();
-    let shows_balancers =
-        || permissions.allows(Resource::Agent.read(own_node)) && !api.membership.is_remote;
-    balancers.retain(|balanced| shows_balancers() && balanced.service.eq_ignore_ascii_case(&name));
-    let is_paged = total.is_some();
-    if is_paged {
+    let mut balancers = balancer_statuses(&api, &permissions, &name);
+    if total_if_paged.is_some() {
         keep_listed_instances(&mut balancers, &instances);
     }
 
-    // `total` counts only the catalog, but the list may also have unsynced instances.
-    let total = total.map(|total| total.max(instances.len()));
+    // The total counts only the catalog, but a page may also list unsynced instances. Do not report
+    // a total that is below the length of the page.
+    let total = total_if_paged.map(|total| total.max(instances.len()));
     let why = Why {
         service: name,
         known,
@@ -134,7 +135,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         balancers,
     };
     let rows: Vec<_> = selected.into_iter().chain(&unsynced_rows).collect();
-    let mut why = DetailedWhy::new(why, &rows, endpoints);
+    let mut why = DetailedWhy::new(why, &rows, sidecars);
     why.sidecars_unknown = sidecars_unknown;
     let meta = Meta {
         effective: Some(options.read.consistency),
@@ -175,6 +176,17 @@ fn response_bytes(selected: &[&Instance]) -> usize {
     let of_checks = checks.map(|row| check_bytes(&row.output, &row.notes));
     let of_details = selected.iter().map(|entry| details::bytes(entry));
     of_checks.chain(of_details).sum()
+}
+
+/// Returns the status of the service `name` in this agent's load balancers. The list is empty if
+/// the caller may not read this agent, or if the request is for another datacenter (`is_remote`).
+fn balancer_statuses(api: &Api, permissions: &Permissions, name: &str) -> Vec<BalancedService> {
+    let own_node = &api.config.node.name;
+    let mut balancers = api.monitoring.load_balancers.status();
+    let shows_balancers =
+        || permissions.allows(Resource::Agent.read(own_node)) && !api.membership.is_remote;
+    balancers.retain(|balanced| shows_balancers() && balanced.service.eq_ignore_ascii_case(name));
+    balancers
 }
 
 /// Removes the instances that are not in `listed` from the status of each load balancer.
@@ -218,7 +230,8 @@ async fn read_service(
     };
     let instances_query = || query_for(false);
     let mesh_endpoints_query = || query_for(true);
-    if with_sidecars && (api.membership.is_remote || api.cluster.contact().known_leader) {
+    let is_for_other_datacenter = api.membership.is_remote;
+    if with_sidecars && (is_for_other_datacenter || api.cluster.contact().known_leader) {
         let BothAnswers {
             first,
             second,
@@ -260,28 +273,38 @@ impl<'a> InstanceFilter<'a> {
     }
 }
 
+/// The catalog instances that a response shows.
+struct Selection<'a> {
+    selected: Vec<&'a Instance>,
+    /// The number of matching instances on all pages. `None` if the request has no `limit`.
+    total_if_paged: Option<usize>,
+}
+
 /// Returns the instances that the `node` and `service-id` parameters select. With `limit`, returns
-/// one page of them, least healthy first, together with their total number.
+/// one page of them, least healthy first.
 fn select<'a>(
     in_catalog: &'a [Instance],
     endpoints: &[Instance],
     params: &Params,
-) -> Result<(Vec<&'a Instance>, Option<usize>), HttpError> {
+) -> Result<Selection<'a>, HttpError> {
     let filter = InstanceFilter::of(params);
     let mut selected: Vec<&Instance> = in_catalog
         .iter()
         .filter(|instance| filter.matches(instance))
         .collect();
     let (offset, Some(limit)) = page_range(params)? else {
-        return Ok((selected, None));
+        return Ok(Selection {
+            selected,
+            total_if_paged: None,
+        });
     };
     let health = FoldedHealth::new(endpoints);
     selected.order_by_cached_key(|instance| health.of(instance));
-    let total = selected.len();
-    Ok((
-        selected.into_iter().skip(offset).take(limit).collect(),
-        Some(total),
-    ))
+    let total_if_paged = Some(selected.len());
+    Ok(Selection {
+        selected: selected.into_iter().skip(offset).take(limit).collect(),
+        total_if_paged,
+    })
 }
 
 /// Explains whether `?passing` queries and DNS return an instance, given the requested tags.
