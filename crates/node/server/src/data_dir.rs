@@ -2,7 +2,9 @@
 //! server that started without some of its files would silently lose data.
 //!
 //! The file `identity.json` records which files must exist, and their state at the last clean stop.
-//! An operator can accept the loss of a file with the flag `-accept-missing`.
+//! A missing file is an error once the agent has created all of its files (`is_complete`), unless
+//! the operator accepts the loss with the flag `-accept-missing`. A missing Raft log is no loss for
+//! a client agent, nor for a server that last ran as a client without one (`had_no_log`).
 //!
 //! Invariant: nothing is written until the directory is known to be complete or new.
 
@@ -163,20 +165,20 @@ pub enum DataDirError {
 /// A loss that the operator has accepted with `-accept-missing`, and that affects the identity.
 ///
 /// The loss of the registrations, or of only the log's newest segment, leaves the identity as it
-/// is.
+/// is. So `None` in place of this type means that nothing is missing, or only one of those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AcceptedLoss {
+enum IdentityLoss {
     /// `identity.json` is gone. It is rebuilt from the log if there is one, and is otherwise new.
     Identity,
     /// The whole Raft log is gone, so the server gets a new Raft id.
     WholeLog,
 }
 
-impl AcceptedLoss {
+impl IdentityLoss {
     fn file_name(self) -> &'static str {
         match self {
-            AcceptedLoss::Identity => IDENTITY_FILE,
-            AcceptedLoss::WholeLog => LOG_DIR,
+            IdentityLoss::Identity => IDENTITY_FILE,
+            IdentityLoss::WholeLog => LOG_DIR,
         }
     }
 }
@@ -192,8 +194,8 @@ impl DataDir {
         let lock = DirLock::acquire(path)?;
         let mut directory = FileDisk::open(path)?;
         let saved = Identity::read(&directory)?;
-        let accepted_loss = match &saved {
-            Some(identity) => check_files(path, identity, options)?,
+        let identity_loss = match &saved {
+            Some(identity) => check_with_identity(path, identity, options)?,
             None => check_without_identity(path, options)?,
         };
 
@@ -201,8 +203,8 @@ impl DataDir {
         let saved = saved
             .map(|identity| recovery::finish(identity, &mut directory, &log))
             .transpose()?;
-        let mut identity = identity_for_start(path, options, &log, saved, accepted_loss)?;
-        if let Some(loss) = accepted_loss {
+        let mut identity = identity_for_start(path, options, &log, saved, identity_loss)?;
+        if let Some(loss) = identity_loss {
             tracing::warn!(
                 missing = loss.file_name(),
                 "continuing without a part of the data directory"
@@ -324,18 +326,19 @@ fn identity_for_start(
     options: &DataDirOptions,
     log: &FileDisk,
     saved: Option<Identity>,
-    accepted_loss: Option<AcceptedLoss>,
+    identity_loss: Option<IdentityLoss>,
 ) -> Result<Identity, DataDirError> {
     let Some(saved) = saved else {
-        if accepted_loss == Some(AcceptedLoss::Identity) && has_log(path) {
+        if identity_loss == Some(IdentityLoss::Identity) && has_log(path) {
             return Ok(recover_identity(log, &options.node).map_err(Box::new)?);
         }
         let node_id_to_keep = None;
         return Ok(Identity::fresh(node_id_to_keep));
     };
-    let is_log_lost = accepted_loss == Some(AcceptedLoss::WholeLog);
-    // A server's first start may have ended before it created its log, or the log was set aside in
-    // order to join another cluster. A former client agent's directory is complete without a log.
+    let is_log_lost = identity_loss == Some(IdentityLoss::WholeLog);
+    // A server also starts a new log if its directory is not marked complete: its first start ended
+    // before it created the log, or the log was set aside in order to join another cluster. A
+    // former client agent's directory is marked complete, so that agent keeps its identity.
     let starts_new_log = || !saved.is_complete && !options.is_client && !has_log(path);
     if !is_log_lost && !starts_new_log() {
         return Ok(saved);
@@ -372,7 +375,7 @@ fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
 fn check_without_identity(
     path: &Path,
     options: &DataDirOptions,
-) -> Result<Option<AcceptedLoss>, DataDirError> {
+) -> Result<Option<IdentityLoss>, DataDirError> {
     let has_log = has_log(path);
     if !has_log && registrations_bytes(path).is_none() {
         return Ok(None);
@@ -386,16 +389,17 @@ fn check_without_identity(
     if !has_log && !options.is_client {
         options.require_accepted(path, LOG_DIR, MISSING_LOG_TEXT, "to start without any")?;
     }
-    Ok(Some(AcceptedLoss::Identity))
+    // A missing log need not be reported as well: the new identity has a new Raft id anyway.
+    Ok(Some(IdentityLoss::Identity))
 }
 
 /// Checks that no file is missing from a data directory that has an `identity.json`, unless
 /// `-accept-missing` lists it. Of the accepted losses, only that of the whole log is returned.
-fn check_files(
+fn check_with_identity(
     path: &Path,
     identity: &Identity,
     options: &DataDirOptions,
-) -> Result<Option<AcceptedLoss>, DataDirError> {
+) -> Result<Option<IdentityLoss>, DataDirError> {
     if !identity.is_complete {
         return Ok(None);
     }
@@ -405,7 +409,7 @@ fn check_files(
     }
     if !has_log(path) {
         options.require_accepted(path, LOG_DIR, MISSING_LOG_TEXT, "to start without any")?;
-        return Ok(Some(AcceptedLoss::WholeLog));
+        return Ok(Some(IdentityLoss::WholeLog));
     }
     // Check that the newest log segment is still the one from the last clean stop. A log without
     // any segment is not reported here, because opening it fails later anyway.

@@ -103,8 +103,8 @@ async fn reconcile_all(
         _ => BTreeSet::new(),
     };
     let mut pending = differences(shared, snapshot, &repairable);
-    // Skip the host names that an earlier call has synchronised with the KV store, unless something
-    // has changed since, such as the certificate's serial number here or in the store.
+    // Forget the handled differences that have since changed or ended. The rest are unchanged, so
+    // their host names need not be synchronised again.
     handled.retain(|name, difference| pending.get(name) == Some(difference));
     pending.retain(|name, _| !handled.contains_key(name));
 
@@ -128,8 +128,8 @@ async fn reconcile_all(
                 Err(error) => outcome = Err(error),
             }
         }
-        // Stop only if the cluster is unreachable. Any other error concerns a single name, and must
-        // not block the remaining names.
+        // Stop only if the batch's last error says that the cluster is unreachable. Any other error
+        // concerns a single name, and must not block the remaining names.
         if matches!(outcome, Err(AcmeError::Cluster(_))) {
             break;
         }
@@ -177,21 +177,19 @@ fn differences(
         let held = shared.store.held(name, &shared.config.directory);
         let recorded_serial = recorded.map(|recorded| &recorded.serial);
         let held_serial = held.as_ref().map(|held| &held.info().serial);
-        // Skip an expired certificate, unless this balancer needs a certificate for the name and
-        // can write to the KV store (`may_repair`). For a name in use, an expired certificate gives
-        // clients a clearer error than none. For an unused name, `drop_expired` would only remove
-        // it again.
-        let is_obsolete =
+        // For a name in use, an expired certificate gives clients a clearer error than none. For an
+        // unused name, `drop_expired` would only remove it again.
+        let is_expired_and_not_needed =
             !may_repair && recorded.is_some_and(|recorded| recorded.not_after_ms < now_ms);
-        if is_obsolete || !is_dns_name(name) {
+        if is_expired_and_not_needed || !is_dns_name(name) {
             continue;
         }
 
         // A certificate may be stored although the name's record lists none. If an operator deletes
         // the record to force a renewal, the new order creates a record without a certificate. The
         // old certificate should be served until the new one arrives.
-        let may_be_stored = record.is_some() && held.is_none();
-        if recorded_serial != held_serial || may_be_stored {
+        let may_be_stored_unrecorded = record.is_some() && held.is_none();
+        if recorded_serial != held_serial || may_be_stored_unrecorded {
             let difference = Difference {
                 recorded_serial: recorded_serial.cloned(),
                 held_serial: held_serial.cloned(),
@@ -249,8 +247,9 @@ async fn reconcile(
         return Ok(());
     }
 
-    // This balancer had no usable certificate to write to the KV store. If the store has none
-    // either, although the name's record lists one, then that certificate's private key is lost.
+    // Nothing was written back: this balancer holds no unexpired certificate, or the KV store has
+    // meanwhile got one that is as new. If the first read found none although the record lists one,
+    // treat its private key as lost. `record_lost_key` fails if the record has changed since.
     let is_key_lost = stored.is_none() && recorded_serial.is_some();
     if is_key_lost {
         let outdated = Versioned {

@@ -239,12 +239,13 @@ impl LoadedFiles {
             // missing at the previous check too. An existing file was skipped on purpose, as
             // `cert.pem` is in favour of Certbot's `fullchain.pem`, so drop it at once.
             let was_missing = watched.at_last_check.certificate.is_none();
-            let is_gone = was_missing || path.is_file();
-            if is_gone && watched.certificate.is_some() {
+            let is_skipped = || path.is_file();
+            let should_forget = was_missing || is_skipped();
+            if should_forget && watched.certificate.is_some() {
                 tracing::info!(file = %path.display(), "a certificate was removed");
             }
-            has_changed |= is_gone;
-            !is_gone
+            has_changed |= should_forget;
+            !should_forget
         });
         has_changed
     }

@@ -207,6 +207,8 @@ impl Sidecar {
                     "restart the proxy with a valid token"
                 );
             }
+            // This drains the ports for incoming calls. The upstream and metrics ports stay open,
+            // unless the proxy runs inside an agent, where `apply` drains them too.
             Update::Unregistered => {
                 self.plan.set_draining(true);
                 self.apply();
@@ -268,9 +270,10 @@ impl Sidecar {
 
         let has_unused_files = self.options.public_tls.is_some() && !has_tls_ingress(plan);
         // Only an ingress gateway's TLS listener can use the certificate files. Do not repeat the
-        // warning if the previous plan had no such listener either.
-        let has_earlier_plan = self.plan.version != NO_VERSION;
-        let has_warned = has_earlier_plan && !has_tls_ingress(&self.plan);
+        // warning if the previous plan had no such listener either. A plan without a version does
+        // not count, because it may be the empty plan with which the proxy starts.
+        let had_versioned_plan = self.plan.version != NO_VERSION;
+        let has_warned = had_versioned_plan && !has_tls_ingress(&self.plan);
         if has_unused_files && !has_warned {
             tracing::warn!(
                 proxy,
@@ -296,13 +299,19 @@ impl Sidecar {
         }
     }
 
+    /// Marks every listener of the plan as draining, including those for upstreams and metrics.
+    /// `update_ports` then makes their ports stop accepting connections.
+    fn drain_all_listeners(&mut self) {
+        for listener in &mut self.plan.listeners {
+            listener.is_draining = true;
+        }
+    }
+
     /// Updates the backends and the ports to match `self.plan`. Open connections stay, unless an
     /// intention now denies them.
     fn apply(&mut self) {
         if self.is_ending() {
-            for listener in &mut self.plan.listeners {
-                listener.is_draining = true;
-            }
+            self.drain_all_listeners();
         }
         // The proxy calls into the mesh with its first certificate. Only a terminating gateway has
         // more than one, and it never calls into the mesh.
@@ -348,6 +357,7 @@ impl Sidecar {
                 targets,
                 log,
             );
+            // An unusable route is reported through `backends.fault`, unless a backend has failed.
             if let Some(fault) = &virtual_hosts.fault {
                 self.monitor.warn(
                     "cannot use a route: change its match",

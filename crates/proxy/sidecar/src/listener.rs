@@ -375,6 +375,7 @@ impl Acceptor for Listener {
         let virtual_hosts = self.virtual_hosts.borrow();
         let virtual_host = virtual_hosts.find(tls.server_name().unwrap_or_default());
         let Some(own_identity) = virtual_host.and_then(|host| host.identity.as_ref()) else {
+            // The plan has no certificate for this server name, so end the connection at once.
             return Some(lifetime::already_over());
         };
         let handshake = own_identity.handshake(peer_chain, chain::Role::Client);

@@ -1,13 +1,12 @@
 //! Decides whether one call has failed, and which end reports that.
 //!
 //! A call in the mesh passes through two proxies: the caller's and the destination's. Each keeps a
-//! `CallOutcome` for it, and reports its counters to the cluster's leader. A *late error* is one
-//! that the destination's proxy counts, and that the caller's proxy counts too. Both ends update
-//! the listener's `Counters`. Only the caller's end has `SentCounters`, and `reject` and `finish`
-//! have no effect without them.
+//! `CallOutcome` for it, and reports its counters to the cluster's leader. Both ends update the
+//! listener's `Counters`. Only the caller's end has `SentCounters`, where the first result wins. A
+//! *late error* is one that both ends count. The destination's proxy reports how many of its errors
+//! are late, so that the leader counts them once.
 //!
-//! Invariant: a proxy counts a call as failed at most once. If the proxies at both ends count it,
-//! the destination's proxy reports that fact, and the leader counts the failure once.
+//! Invariant: a proxy counts a call as failed at most once.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -36,6 +35,8 @@ pub(crate) struct CallOutcome {
     is_for_application: bool,
     /// True if the client gave up before the head of the response arrived.
     has_client_left: Cell<bool>,
+    /// True once `fail` or `count_error` has added an error to the listener's `Counters`. This
+    /// guards those counters, as taking `sent_counters` guards the counters of the destination.
     has_counted_error: Cell<bool>,
 }
 
@@ -61,19 +62,11 @@ impl CallOutcome {
         if let Some(sent) = self.sent_counters.take() {
             sent.add_failure(cause);
         }
-        // If no response headers have arrived (`has_head` is false), the proxy will send its client
-        // an error response, and `count_error` will count the failure then.
-        //
-        // If the response broke off after its headers, there will be no error response, so count
-        // the failure here. The calling service's proxy sees the broken response and counts a
-        // failure too. `add_late_error` notes this, so that the leader, which gets reports from
-        // both proxies, counts the failure only once.
-        if has_head {
-            let was_counted = self.has_counted_error.replace(true);
-            if !was_counted {
-                counters.add_error();
-                counters.add_late_error();
-            }
+        // A response that broke off after its head is counted here. Without a head, the proxy sends
+        // its client an error response, and `count_error` counts the failure then.
+        if has_head && self.add_error_once(counters) {
+            // The proxies at both ends see the broken response, and both count it.
+            counters.add_late_error();
         }
         counters.note_cause(cause);
     }
@@ -83,15 +76,12 @@ impl CallOutcome {
         if let Some(sent) = self.sent_counters.take() {
             sent.add_error_response();
         }
-        let was_counted = self.has_counted_error.replace(true);
-        if was_counted {
+        let is_first_error = self.add_error_once(counters);
+        if !is_first_error {
             return;
         }
-        counters.add_error();
-        // Suppose that this is the called service's proxy, and the client has disconnected before
-        // the error response arrived. The client's own sidecar has then normally counted the call
-        // as a timeout. Both proxies report to the cluster's leader, so mark the error as one that
-        // both have counted. The leader then counts it only once.
+        // If the client has disconnected before the error response arrived, its own sidecar has
+        // normally counted the call as a timeout. So both ends have counted the failure.
         //
         // `PATIENCE_MIN` cannot decide this here. A short wait may be a cancellation, which the
         // client's sidecar does not count, but it may also be a short timeout, which it does.
@@ -99,6 +89,16 @@ impl CallOutcome {
             counters.add_late_error();
             counters.note_cause(FailureCause::Timeout);
         }
+    }
+
+    /// Adds an error to the listener's `counters`. Returns false, and adds none, if it has already
+    /// done so for this call.
+    fn add_error_once(&self, counters: &Counters) -> bool {
+        let was_counted = self.has_counted_error.replace(true);
+        if !was_counted {
+            counters.add_error();
+        }
+        !was_counted
     }
 
     /// Records, in the calling service's proxy, that the destination's proxy closed a TCP

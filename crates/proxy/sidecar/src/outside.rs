@@ -91,6 +91,7 @@ fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lif
         .as_ref()
         .and_then(|key| key.cert.first().cloned());
     let is_own_valid = own_leaf.is_some_and(|leaf| is_valid_at(&leaf, UnixTime::now()));
+    // An empty `OwnCertificate` has no expiry, so only the instance's certificate then counts.
     let no_certificate = OwnCertificate::default();
     let relied_on = if is_own_valid { own } else { &no_certificate };
     Handshake {

@@ -242,7 +242,8 @@ fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u
             Some(HashField::Header) => (request.header)(name).pop(),
             Some(HashField::QueryParameter) => request.parameter(name).map(str::to_owned),
             Some(HashField::Cookie) => cookie(request, name),
-            // A hash policy without a `Field` asks for `SourceIP`, the client's address.
+            // A hash policy without a `Field` asks for `SourceIP`, the client's address. An unknown
+            // `Field` is treated in the same way.
             None => Some(client.to_string()),
         };
         if let Some(value) = value {

@@ -74,7 +74,7 @@ struct Current {
 
 /// Whether an open connection may stay open after the intentions have changed.
 #[derive(PartialEq, Eq)]
-enum Verdict {
+enum KeepOrClose {
     Keep,
     Close,
 }
@@ -153,7 +153,8 @@ impl Connection {
     /// the client's address or, behind a trusted proxy, the address that the trusted proxy reports.
     ///
     /// A request's path is normalized if the `mesh` configuration entry asks for that, if the
-    /// intention has HTTP rules, or if the request enters at an ingress gateway.
+    /// intention has HTTP rules, or if the request enters at an ingress gateway. All of that
+    /// happens before `route_allowed`, so routing and the kept head see the final path.
     pub fn route(
         self: Rc<Self>,
         mut request: Option<&mut Parts>,
@@ -279,7 +280,7 @@ impl Connection {
         }
         let mut plan_changes = self.plan_changes.borrow().clone();
         Box::pin(async move {
-            while self.enforce_intentions() == Verdict::Keep {
+            while self.enforce_intentions() == KeepOrClose::Keep {
                 // An error means that the listener has been dropped, so no new intentions can
                 // arrive. The connection then stays allowed, and this future must never complete.
                 if plan_changes.changed().await.is_err() {
@@ -340,8 +341,8 @@ impl Connection {
 
     /// Applies the newest intentions to this open connection. If an HTTP/2 request is denied, only
     /// its stream is ended. If an HTTP/1 request or the connection itself is denied, this returns
-    /// `Verdict::Close`.
-    fn enforce_intentions(&self) -> Verdict {
+    /// `KeepOrClose::Close`.
+    fn enforce_intentions(&self) -> KeepOrClose {
         self.refresh();
         let Current {
             virtual_host,
@@ -357,14 +358,13 @@ impl Connection {
         };
         // A connection that has never been allowed need not be closed here. It has forwarded
         // nothing, and `authorize` checks it before it does.
-        let can_check_each_request = self.is_http;
-        if self.was_allowed.get() && !intention.allows_connection(can_check_each_request) {
+        if self.was_allowed.get() && !intention.allows_connection(self.is_http) {
             log_closing();
-            return Verdict::Close;
+            return KeepOrClose::Close;
         }
         // Only an intention with HTTP rules can deny single requests on an allowed connection.
         if !intention.reads_requests() {
-            return Verdict::Keep;
+            return KeepOrClose::Keep;
         }
         for exchange in self
             .open_exchanges
@@ -378,13 +378,13 @@ impl Connection {
             }
             if head.version != Version::HTTP_2 {
                 log_closing();
-                return Verdict::Close;
+                return KeepOrClose::Close;
             }
             self.monitor
                 .denied("ended a request", self.call(virtual_host), &intention.name);
             exchange.revoke();
         }
-        Verdict::Keep
+        KeepOrClose::Keep
     }
 
     /// Checks a request against the intentions, or the whole connection if `head` is `None`. Counts
@@ -533,7 +533,8 @@ impl Exchange for OpenExchange {
             .fail(&self.connection.counters, failure, has_response_head);
     }
 
-    /// Called if the client disconnects while it waits for the response.
+    /// Called if the client disconnects while it waits for the response. `drop` reports the
+    /// departure again, which `CallOutcome::leave` ignores.
     fn note_departure(&self, since_upload: Option<Duration>) {
         self.outcome
             .leave(since_upload.unwrap_or_else(|| self.began.elapsed()));
@@ -550,6 +551,7 @@ impl Exchange for OpenExchange {
         if is_accepted {
             self.outcome.finish();
         } else {
+            // The connection was closed before its first byte, which counts as an error.
             self.outcome.reject(&self.connection.counters);
         }
     }
@@ -598,6 +600,7 @@ impl Drop for OpenExchange {
                 self.connection.counters.add_latency(waited);
             }
         }
+        // Count the call as answered, unless it has already been counted.
         self.outcome.finish();
         self.connection
             .log(self.head.as_ref(), self.status.get(), self.began);

@@ -97,7 +97,7 @@ async fn carry_out(
         }
         CopyCall::HandOver(claim) => {
             check_may_promote(&permissions().await?)?;
-            follow_claim(server, &claim).await?;
+            record_claim(server, &claim).await?;
             CopyOutcome::Done
         }
         CopyCall::TokenFingerprint => {
@@ -131,11 +131,11 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
 }
 
 /// Checks whether this datacenter can become the primary, and starts the promotion. Returns the
-/// report of the checks, whether or not a promotion follows.
+/// report of the checks, also after a dry run or if obstacles block the promotion.
 ///
-/// If the old primary is reachable and the promotion is not forced, this function only records the
-/// promotion here and in the old primary, and a background task completes it. Every other promotion
-/// takes effect before this function returns.
+/// A planned promotion that is not forced is only recorded, here and in the old primary. The task
+/// in `reconcile` then fetches the last changes and completes it. Every other promotion takes
+/// effect before this function returns.
 async fn promote(
     server: &Server,
     caller: &Caller,
@@ -143,9 +143,9 @@ async fn promote(
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
     // To tell whether it has missed writes of other datacenters, this datacenter needs a record of
-    // which writes it has made or replicated. It starts keeping that record only once all of its
-    // servers have been upgraded.
-    if !server.view().copies().has_begun() {
+    // the writes that it has seen. That record begins once all of its servers are upgraded.
+    let are_all_upgraded = server.view().copies().has_begun();
+    if !are_all_upgraded {
         let name = &server.profile.datacenter;
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
@@ -176,19 +176,19 @@ async fn promote(
         return Ok(report);
     };
     let old_primary = &report.previous;
-    let is_planned = promotion::is_planned(after_checks.context(), &peers);
+    let can_hand_over = promotion::is_planned(after_checks.context(), &peers);
 
-    if is_planned && !options.is_forced {
+    if can_hand_over && !options.is_forced {
         hand_over(server, old_primary, &claim, caller)
             .await
             .map_err(|error| error.to_string())?;
-        follow_claim(server, &claim).await?;
+        record_claim(server, &claim).await?;
         return Ok(report);
     }
 
-    // If `is_planned` is true here, the promotion is forced although the old primary is reachable.
-    // Try to fetch that datacenter's last changes before taking over, so that they are not lost.
-    if is_planned {
+    // The promotion is forced, or the old primary is unreachable. If the old primary can hand over,
+    // try to fetch its last changes before taking over, so that they are not lost.
+    if can_hand_over {
         match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) => {
                 // A broken replication token could be why the promotion is forced, so fall back on
@@ -257,21 +257,20 @@ async fn check_promotion(
         }
     }
     for (answer, name, scope) in join_all(fetches).await {
-        let failure = match answer {
-            Ok(Some(answer)) => {
-                let compared = promotion::compare(
-                    current.context(),
-                    permissions,
-                    &mut report,
-                    (&name, &scope),
-                    &answer,
-                );
-                compared.err().map(|error| error.to_string())
-            }
-            Ok(None) => Some("it runs an earlier version".to_owned()),
-            Err(error) => Some(error.to_string()),
+        let compared = match answer {
+            Ok(Some(answer)) => promotion::compare(
+                current.context(),
+                permissions,
+                &mut report,
+                (&name, &scope),
+                &answer,
+            )
+            .map_err(|error| error.to_string()),
+            Ok(None) => Err("it runs an earlier version".to_owned()),
+            Err(error) => Err(error.to_string()),
         };
-        let Some(failure) = failure else {
+        // A comparison that could not be made is itself an obstacle to the promotion.
+        let Err(failure) = compared else {
             continue;
         };
         let obstacle = format!("cannot compare with {name}: {failure}");
@@ -318,15 +317,15 @@ async fn hand_over(
 }
 
 /// Records in this datacenter's state that `claim.primary` is the new primary datacenter.
-async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
-    retry_until_stored(|| try_follow_claim(server, claim)).await?;
+async fn record_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
+    retry_until_stored(|| try_record_claim(server, claim)).await?;
     state(server).changed.notify_one();
     Ok(())
 }
 
 /// Makes one attempt to store the new primary's claim in this datacenter. Returns true if the claim
 /// is stored, even by a concurrent call, and false if the attempt must be repeated.
-async fn try_follow_claim(server: &Server, claim: &Claim) -> Result<bool, CallError> {
+async fn try_record_claim(server: &Server, claim: &Claim) -> Result<bool, CallError> {
     let current = CurrentContext::of(server);
     if current.context().claim() == Some(claim) {
         return Ok(true);

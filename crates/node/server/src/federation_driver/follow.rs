@@ -128,6 +128,7 @@ impl ScopeCopy<'_> {
                 }
                 FollowInput::Earlier(rolling_upgrade::rows(&*remote, scope, &token).await?)
             }
+            // If the source does not report its status, pause and let `follower` choose again.
             FollowStep::AskStatus => match reconcile::federation_status(server, source).await {
                 Ok(source_status) => FollowInput::FederationStatus(source_status),
                 Err(_) => {

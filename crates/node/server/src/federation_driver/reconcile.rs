@@ -61,10 +61,10 @@ pub(super) async fn run(server: Server) {
             has_new_members,
         );
         logger.report(&server, current.context());
-        // Without other datacenters, this loop may poll less often. During a rolling upgrade
-        // (before `has_begun`) it may not, because nothing wakes it when the last server is
-        // upgraded.
-        let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.context());
+        // Without other datacenters, this loop may poll less often. During a rolling upgrade it may
+        // not, because nothing wakes it when the last server is upgraded.
+        let are_all_upgraded = current.view.copies().has_begun();
+        let is_quiet = are_all_upgraded && is_alone(&server, current.context());
         drop(current);
         let has_changed_state = carry_out(&server, step).await;
         if has_changed_state {
@@ -110,11 +110,13 @@ async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
         step = match step {
             ReconcileStep::Idle => return false,
             ReconcileStep::Write(command) => {
+                // This write is not replicated from another datacenter, so it has no source.
                 let no_source = "";
                 let stored = store(server, no_source, vec![command]).await;
                 if let Err(error) = &stored {
                     tracing::debug!(why = %error, "cannot record what this datacenter copies");
                 }
+                // `Ok(false)` means that the command's precondition no longer holds.
                 return stored == Ok(true);
             }
             ReconcileStep::Survey => {

@@ -146,6 +146,7 @@ async fn read_keys(
     // or restored in between. To detect that, `of` checks that both answers show the same first key
     // and `CreateIndex`. If not, it clears `origin.cluster`, and this function fails below.
     let origin = origin.map_err(source_error)?.of(&rows);
+    let has_source_changed = origin.cluster.is_empty();
     // Fail if ACLs have filtered any keys out of `rows`. Replication would take the missing keys
     // for deleted, and delete them here too. The second query above has checked that our token may
     // read the whole prefix, but the token may have gained that permission only after `rows` was
@@ -155,7 +156,7 @@ async fn read_keys(
             "it cannot read all keys of the prefix".to_owned(),
         ));
     }
-    if origin.cluster.is_empty() {
+    if has_source_changed {
         return Err(CopyError::Request(
             "the source changed while it was read".to_owned(),
         ));

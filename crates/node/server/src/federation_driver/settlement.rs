@@ -58,6 +58,11 @@ pub(super) fn list(
 
 /// Settles the conflicts that `settlement` selects, and returns them. `settlement.keep` says
 /// whether the copy's rows or the source's rows win.
+///
+/// 1. Choose the rows. If the copy wins, let it catch up with its source, and choose again among
+///    the rows that have caught up. That second choice is what gets written.
+/// 2. If the copy wins, overwrite the chosen rows in the source.
+/// 3. Settle the chosen rows in this datacenter, and wait briefly for their conflicts to end.
 pub(super) async fn settle(
     server: &Server,
     caller: &Caller,
@@ -73,7 +78,7 @@ pub(super) async fn settle(
                 continue;
             }
             let source = stream.settings.source.clone();
-            let peer_heads = if accepts_risk(settlement) {
+            let peer_heads = if skips_head_checks(settlement) {
                 Ok(Vec::new())
             } else {
                 heads_of_other_copies(server, scope, &source, caller).await
@@ -111,6 +116,7 @@ pub(super) async fn settle(
             .iter()
             .any(|id| server.view().copies().conflict(id).is_some())
     };
+    // The writes have succeeded, so it is no failure if this wait times out.
     wait_briefly_while(has_open_conflict).await;
 
     log_settled(&settled, settlement.keep, permissions);
@@ -127,7 +133,7 @@ fn must_await(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
 /// True if the operator's request lists the conflicting rows by name, instead of selecting all of
 /// them. That counts as consent to overwrite those rows without checking whether a newer write
 /// would be undone.
-fn accepts_risk(settlement: &Settlement) -> bool {
+fn skips_head_checks(settlement: &Settlement) -> bool {
     !settlement.names.is_empty()
 }
 
@@ -145,7 +151,7 @@ fn check_keeping_copy(
 ) -> Result<BTreeSet<RowId>, CallError> {
     let scopes: Vec<_> = awaited.iter().map(|awaited| &awaited.scope).collect();
     let chosen = rows_in_scopes(chosen, &scopes);
-    if !accepts_risk(settlement) {
+    if !skips_head_checks(settlement) {
         for awaited_scope in awaited {
             check_heads(current, &chosen, awaited_scope)?;
         }
@@ -258,7 +264,8 @@ async fn await_changes(
     };
     let answer = answer
         .map_err(|error| outdated_copy(source, &format!("{}{advice}", source_error(error))))?;
-    // A source that runs an older version cannot report its changes, so the copy may be behind.
+    // There is no answer if the source runs an older version, which cannot report its changes. The
+    // copy may then be behind.
     let answer = answer.ok_or_else(|| outdated_copy(source, &CopyError::NoLineage))?;
 
     let wanted = answer.head.position;
@@ -303,13 +310,15 @@ async fn heads_of_other_copies(
         };
         let wait_index = None;
         let request = follow::changes(server, &name, query, caller, wait_index);
-        match timeout(DIAL_LONGEST, request).await {
-            // `answer` is `None` if the datacenter runs an older version of Tribune, which does not
-            // support the query.
-            Ok(Ok(answer)) => Ok(answer.map(|answer| (name, answer.head))),
-            Ok(Err(ClusterError::Denied(Denial::Disabled))) => Ok(None),
-            Ok(Err(ClusterError::Denied(denial))) => Err(SettleError::Token(name, denial)),
-            _ => Err(SettleError::Unchecked(name)),
+        let Ok(answer) = timeout(DIAL_LONGEST, request).await else {
+            return Err(SettleError::Unchecked(name));
+        };
+        match answer {
+            Ok(Some(changes)) => Ok(Some((name, changes.head))),
+            // The datacenter is too old for the query, or has ACLs disabled.
+            Ok(None) | Err(ClusterError::Denied(Denial::Disabled)) => Ok(None),
+            Err(ClusterError::Denied(denial)) => Err(SettleError::Token(name, denial)),
+            Err(_) => Err(SettleError::Unchecked(name)),
         }
     };
     let answers = join_all(names.into_iter().map(ask)).await;

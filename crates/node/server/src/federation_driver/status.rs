@@ -27,6 +27,9 @@ use tribune_state::replication::CopyScope;
 use super::{CurrentContext, lock, reconcile, state};
 use crate::Server;
 
+/// The `Prefix` that stands for ACL data in a replication status.
+const ACL_PREFIX: &str = "";
+
 /// The health of one copy of replicated rows, as this server sees it.
 struct Condition {
     /// How long replication has been lagging behind the other datacenter, or `None` while it is up
@@ -130,9 +133,9 @@ fn differences_summary(
 
 /// Returns the `Prefix` field that identifies `scope` in a replication status: the key prefix for
 /// KV keys, an empty string for ACL data, and a reserved name for configuration entries.
-fn prefix(scope: &CopyScope) -> String {
+fn reported_prefix(scope: &CopyScope) -> String {
     match scope {
-        CopyScope::Access | CopyScope::Policies => String::new(),
+        CopyScope::Access | CopyScope::Policies => ACL_PREFIX.to_owned(),
         CopyScope::Entries => MESH_ENTRIES.to_owned(),
         CopyScope::Keys(prefix) => prefix.to_string(),
     }
@@ -141,7 +144,7 @@ fn prefix(scope: &CopyScope) -> String {
 /// Describes a set of replicated rows in words, for logs and metrics.
 pub(super) fn subject(scope: &CopyScope) -> String {
     Replication {
-        prefix: prefix(scope),
+        prefix: reported_prefix(scope),
         ..Replication::default()
     }
     .subject()
@@ -151,6 +154,9 @@ pub(super) fn subject(scope: &CopyScope) -> String {
 /// Reports the state of this datacenter, and of its replication from other datacenters.
 /// `wanted_prefix` limits the report to some keys, and is empty to report everything. A caller
 /// without `permissions` sees only what `/v1/acl/replication` shows to everybody.
+///
+/// A copy's error text is its own failure, or else another server's bad replication token. A
+/// summary of its differences is appended.
 pub fn report(
     server: &Server,
     wanted_prefix: &str,
@@ -163,7 +169,7 @@ pub fn report(
         permissions.is_some_and(|permissions| permissions.allows(Resource::Operator.read("")));
     let mut bad_token_failure = bad_token_on_other_servers(server, is_operator);
     for (scope, source) in current.context().sources() {
-        let prefix = prefix(&scope);
+        let prefix = reported_prefix(&scope);
         let may_read = |keys: &str| {
             is_operator
                 || permissions
@@ -239,6 +245,9 @@ fn inclusion(
 /// Returns the status of each kind of data that this datacenter replicates (ACLs, configuration
 /// entries, and each KV prefix), for diagnosing the cluster. The error messages do not name
 /// individual rows.
+///
+/// A copy's `failure` is the first of these that exists: its own failure, another server's bad
+/// replication token, or its pending revocations.
 pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let current = CurrentContext::of(server);
     let now_ms = wall_ms();
@@ -336,6 +345,9 @@ pub fn primary(current: &CurrentContext) -> Option<String> {
 /// A token or policy may conflict with the primary's version, and wait for an operator to choose
 /// between them. Replication still counts as running then, because all other ACL objects are
 /// replicated.
+///
+/// The error text is the first of these that exists: the current failure, the differences from the
+/// primary, or the last error from which replication has recovered.
 pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> ReplicationStatus {
     let current = CurrentContext::of(server);
     let scope = CopyScope::Access;
@@ -361,24 +373,24 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     response.role_index = status.index.0;
     response.token_index = if has_all_tokens { status.index.0 } else { 0 };
     response.last_success_ms = status.last_success_ms;
-    // Start with the most recent error even if replication has recovered, so that the operator can
-    // see what went wrong. `show_current_problem` then adjusts its text and time.
+    // Keep the last error even if replication has recovered, so that the operator can see what went
+    // wrong. A current problem replaces its text below.
     if let Some((at_ms, reason)) = status.last_error {
         response.last_error_ms = at_ms;
         response.error = reason.text(permissions);
     }
 
     let differences = differences_summary(&current, &scope, permissions);
-    let is_primary_unrelated = current
+    let is_primary_foreign = current
         .view
         .copies()
         .streams()
         .get(&scope)
         .is_some_and(|stream| stream.is_foreign);
     let mut failure = condition(server, &current, &scope, &status.source, permissions).failure;
-    // Differing ACL rows count as a failure of replication only if the primary is an unrelated
-    // cluster, which has no history in common with this datacenter.
-    if failure.is_none() && is_primary_unrelated {
+    // Differing ACL rows count as a failure of replication only if the primary is foreign: a
+    // cluster that has no history in common with this datacenter.
+    if failure.is_none() && is_primary_foreign {
         failure = differences.clone();
     }
     show_current_problem(&mut response, failure, differences);

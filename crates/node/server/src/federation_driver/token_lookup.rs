@@ -1,12 +1,15 @@
 //! Looks up a token in the primary datacenter when a request in a secondary uses a token that has
 //! not been copied yet. To *copy* is to replicate from the primary, and `CopyScope::Access` stands
 //! for the replicated ACL data.
+//!
+//! `is_needed` and `look_up` deal with the token that authenticates a request. `concerns` and
+//! `prepare` do the same for a read, and also cover a read that asks for a token by its id.
 
 use std::sync::Arc;
 
 use tokio::time::{sleep, timeout};
 use tribune_cluster::{Cluster, ClusterError, Read};
-use tribune_federation::token_lookup::{self, Lookup};
+use tribune_federation::token_lookup::{self as rules, Lookup};
 use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::acl::{AclKind, AclQuery};
 use tribune_state::replication::{CopyDetail, CopyQuery, CopyScope};
@@ -20,7 +23,7 @@ use crate::Server;
 pub fn is_needed(server: &Server, caller: &Caller) -> bool {
     matches!(caller, Caller::Token(_))
         && server.shared.view().has_acl_copies()
-        && token_lookup::is_needed(CurrentContext::of(server).context(), caller)
+        && rules::is_needed(CurrentContext::of(server).context(), caller)
 }
 
 /// True if a read may need a token that only the primary datacenter has, either as the caller's
@@ -54,14 +57,13 @@ pub async fn prepare(
     // - A read that this server makes on its own behalf (`Caller::Server`). It has no token, so the
     //   primary would treat it as anonymous.
     let may_forward = read.source != Source::Agent && *caller != Caller::Server;
-    // A secondary datacenter may replicate the primary's policies and roles (`has_acl_copies`)
-    // while token replication is turned off (`lacks_tokens`). It then has only some of the tokens.
-    // So if the query asks for a token that is missing here, forward the query to the primary.
+    // With token replication turned off, a secondary replicates the primary's policies and roles,
+    // but has only some of its tokens.
+    let has_only_some_tokens =
+        || !context.is_primary() && context.lacks_tokens() && context.view.has_acl_copies();
     if let Query::Acl(AclQuery::Get(AclKind::Token, id)) = query
         && may_forward
-        && !context.is_primary()
-        && context.lacks_tokens()
-        && context.view.has_acl_copies()
+        && has_only_some_tokens()
         && context.view.acl().get(AclKind::Token, id).is_none()
     {
         return Ok(Some(link(server, context.primary()).await?));
@@ -74,7 +76,8 @@ pub async fn prepare(
 /// primary and store it. A failure is not reported: the token simply remains unknown here.
 pub async fn look_up(server: &Server, caller: &Caller) {
     // Do not ask the primary datacenter for the token while ACL replication fails. The primary may
-    // be down, or may have been replaced by an unrelated cluster.
+    // be down, or may have been replaced by an unrelated cluster. The permit limits the number of
+    // concurrent lookups: without one, the token remains unknown for this request.
     if is_needed(server, caller)
         && is_acl_replication_working(server)
         && let Ok(_permit) = state(server).lookups.try_acquire()
@@ -98,17 +101,16 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         after: None,
         detail: CopyDetail::OwnToken,
     };
-    loop {
-        // Ask the primary datacenter for the caller's token with a replication query. Storing that
-        // query's answer takes a log format that older versions of Tribune cannot read. So use the
-        // query only if all servers of this datacenter are upgraded, which `has_begun` tells us.
-        // Otherwise `answer` is `None`, and the code below falls back to a plain ACL query.
-        let tracks_writes = server.view().copies().has_begun();
-        let answer = if tracks_writes {
+    'ask_primary: loop {
+        // Storing the answer to a replication query takes a log format that older versions of
+        // Tribune cannot read. So use that query only if all servers of this datacenter are
+        // upgraded.
+        let are_all_upgraded = server.view().copies().has_begun();
+        let answer = if are_all_upgraded {
             let no_wait = None;
-            follow::changes(server, &primary, query.clone(), caller, no_wait)
-                .await
-                .ok()?
+            let reply = follow::changes(server, &primary, query.clone(), caller, no_wait).await;
+            // A failed request ends the lookup. A primary that is too old replies with `None`.
+            reply.ok()?
         } else {
             None
         };
@@ -124,31 +126,27 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             legacy_token = rows.first().cloned();
         }
 
-        // Act on the primary's answer. A `break` returns to the outer loop, which sends the primary
-        // a new query.
+        // Store the token, waiting first if this datacenter is not ready for it.
         loop {
             let current = CurrentContext::of(server);
             let step = match &answer {
-                Some(answer) => token_lookup::step(current.context(), answer),
-                // Some servers run an older version of Tribune, so the token was fetched from the
-                // primary with a plain ACL query. `earlier_step` lets this datacenter store the
-                // token only once its policies and roles have been replicated. Without one of its
-                // deny rules, the token could allow too much.
-                None => token_lookup::earlier_step(current.context(), legacy_token.as_ref()?),
+                Some(answer) => rules::step(current.context(), answer),
+                // A token from the plain ACL query is stored only once its policies and roles have
+                // been replicated. Without one of its deny rules, the token could allow too much.
+                None => rules::earlier_step(current.context(), legacy_token.as_ref()?),
             };
             match step {
                 Lookup::Done => return Some(()),
                 Lookup::Wait => sleep(REQUEST_POLL_INTERVAL).await,
-                Lookup::AskAgain => break,
+                Lookup::AskAgain => continue 'ask_primary,
                 Lookup::Store(command) => {
                     let is_stored = store(server, &primary, vec![command]).await.ok()?;
                     if is_stored {
                         return Some(());
                     }
-                    // The token was not stored, because a concurrent write has changed the local
-                    // data. What the primary datacenter sent us may be outdated by now, so ask it
-                    // for the token again.
-                    break;
+                    // A concurrent write has changed the local data, so the primary's answer may be
+                    // outdated.
+                    continue 'ask_primary;
                 }
             }
         }

@@ -45,6 +45,8 @@ const BURST: Duration = Duration::from_secs(1);
 const SIGNING_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The maximum length of the name of a service that asks for a certificate.
 const NAME_BYTES_MAX: usize = 256;
+/// The chain of a root that no earlier root has cross-signed.
+const NO_CROSS_SIGNATURES: String = String::new();
 
 /// The CA configuration that an operator has set, or `None` if none is stored.
 pub(super) fn stored_config(view: &View) -> Result<Option<RawConfig>, MeshError> {
@@ -158,8 +160,8 @@ pub(super) async fn configure(
 
     let is_key_or_root_changed =
         new.private_key != old.private_key || new.root_cert != old.root_cert;
-    // A new root needs a private key. The validation above has already refused a `RootCert` without
-    // one.
+    // A new root is built only from the operator's private key, so removing `PrivateKey` keeps the
+    // active root. The validation above has already refused a `RootCert` without a key.
     let root = if is_key_or_root_changed && !new.private_key.is_empty() {
         let active_root = rotation::active_root(&view)?;
         Some(new.new_root(active_root).map_err(|error| failed(&error))?)
@@ -284,8 +286,9 @@ async fn cross_sign(
     let Some(cross_signed) = signer.and_then(|signer| signer.cross_sign(&new.root_cert)) else {
         // The old root cannot cross-sign the new one, for example because it has expired. Continue
         // with an empty chain.
-        return Ok(String::new());
+        return Ok(NO_CROSS_SIGNATURES);
     };
+    // Try with this server's own state first, which needs no request to another server.
     let planned = plan_rotation(server, &server.state(), &cross_signed);
     let lagging = match planned {
         Ok(chain) => return Ok(chain),
@@ -294,6 +297,7 @@ async fn cross_sign(
     // Some datacenters are not known to have the current root, so they might be unable to verify
     // certificates from its replacement. That information may be outdated: ask them and retry.
     ledger::survey(server, lagging.0).await?;
+    // The survey stores the answers, so the second attempt needs a state that includes them.
     let view = newest_view(server).await?;
     Ok(plan_rotation(server, &view, &cross_signed)?)
 }
@@ -409,9 +413,11 @@ pub(super) async fn sign_leaf(
     let trust = view.trust();
     check_host_names(&view, service, host_names)?;
 
+    // The key of `local_root` signs, under `issuer`: that root's own certificate, or in a secondary
+    // its intermediate. The root that proxies trust supplies the trust domain.
     let snapshot = server.context();
-    let signing_certificate = signing_certificate(&snapshot, view.mesh_ca(), local_root);
-    let Some((signing_certificate, trusted_root)) = signing_certificate.zip(trust.active()) else {
+    let issuer = signing_certificate(&snapshot, view.mesh_ca(), local_root);
+    let (Some(issuer), Some(trusted_root)) = (issuer, trust.active()) else {
         let last_error = server.mesh().last_root_error();
         let reason = last_error
             .as_ref()
@@ -426,7 +432,7 @@ pub(super) async fn sign_leaf(
     // Record that the root must be kept for as long as this certificate is valid.
     ledger::hold_root(server, &view, LeafKind::Service).await;
     let pem = signing::sign(
-        &signing::authority(local_root, signing_certificate)?,
+        &signing::authority(local_root, issuer)?,
         &spec,
         signing_request,
     )?;
@@ -523,7 +529,8 @@ pub(super) async fn sign_intermediate(
     let view = signing_view(server).await?;
     // A newly promoted primary holds the previous primary's roots until all its servers are
     // upgraded. Only then can it create the root with which to sign an intermediate.
-    if view.mesh_ca().primary.is_some() {
+    let has_roots_of_old_primary = view.mesh_ca().primary.is_some();
+    if has_roots_of_old_primary {
         return Err("the new primary has no root yet: all its servers need this version".into());
     }
     let root = rotation::active_root(&view)?;

@@ -178,9 +178,12 @@ fn not_primary_error(server: &dyn MeshHost) -> MeshError {
     MeshError::NotPrimary(server.mesh().settings.datacenter.clone())
 }
 
-/// Handles a request about the service mesh, such as writing a configuration entry or signing a
-/// certificate. Fails if the mesh is unavailable or `caller` lacks permission. This function does
-/// not retry.
+/// Makes one attempt to handle a request about the service mesh, in this order:
+///
+/// 1. Answers `Status` and `RootReport`, which need no token and no enabled mesh.
+/// 2. Fails if the mesh is unavailable.
+/// 3. In a secondary, forwards a write of entries to the primary, which checks the token.
+/// 4. Handles every other call here, if `caller` has permission.
 async fn carry_out(
     server: &dyn MeshHost,
     mesh_call: MeshCall,
@@ -253,8 +256,8 @@ async fn carry_out(
     }
 }
 
-/// The outcome of a successful call that changes no configuration entries, and has nothing to
-/// return.
+/// The outcome of a successful call that has changed no configuration entries: a call about the CA,
+/// or a write that leaves all entries as they are.
 fn done() -> MeshOutcome {
     MeshOutcome::Written(Vec::new())
 }
@@ -287,12 +290,12 @@ async fn store_as_primary(
     permissions: &tribune_state::Permissions,
     write: Arc<EntryWrite>,
 ) -> Result<MeshOutcome, MeshError> {
-    match store(server, permissions, write).await? {
-        MeshOutcome::Written(keys) if keys.is_empty() && !is_primary(server) => {
-            Err(not_primary_error(server))
-        }
-        outcome => Ok(outcome),
+    let outcome = store(server, permissions, write).await?;
+    let has_changed_nothing = matches!(&outcome, MeshOutcome::Written(keys) if keys.is_empty());
+    if has_changed_nothing && !is_primary(server) {
+        return Err(not_primary_error(server));
     }
+    Ok(outcome)
 }
 
 /// Validates a write against the current configuration entries, and proposes it. Starts again if a
@@ -316,13 +319,12 @@ fn store<'a>(
                 return Ok(cas_mismatch());
             };
             let keys = changed_keys(&changes);
-            let command = if keys.is_empty() {
-                deletion_for_secondaries(server, &write, &changes)
+            let command = if !keys.is_empty() {
+                Command::Entries(changes.into())
+            } else if let Some(deletion) = deletion_for_secondaries(server, &write, &changes) {
+                deletion
             } else {
-                Some(Command::Entries(changes.into()))
-            };
-            let Some(command) = command else {
-                return Ok(MeshOutcome::Written(keys));
+                return Ok(done());
             };
             let is_stored = propose(server, command).await?;
             if is_stored {

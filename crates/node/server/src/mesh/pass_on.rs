@@ -63,11 +63,10 @@ pub(super) async fn write(
         },
     }
 
-    // The client is deleting a configuration entry that differed from the primary's, so we cannot
-    // rely on replication to remove it here. The deletion has been sent to the primary, and must be
-    // applied locally too. But first check whether the entry has disappeared while we waited for
-    // the primary. `current_route` then returns `Primary`, and nothing is left to do.
-    if current_route() == EntryRoute::Primary {
+    // The deletion has been sent to the primary. Replication may leave this datacenter's entry
+    // alone, so delete it here too, unless it has disappeared during the wait.
+    let is_gone_here = current_route() == EntryRoute::Primary;
+    if is_gone_here {
         return Ok(MeshOutcome::Written(Vec::new()));
     }
     let permissions = server.permissions(caller, Consistency::Default).await?;

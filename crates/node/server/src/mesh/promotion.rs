@@ -83,10 +83,11 @@ pub(crate) async fn obstacles(
     }
     let primary = federation.primary();
     let fetched = if is_planned {
-        ask_primary_for_settings(server, primary, caller).await
+        fetch_and_try_to_store_settings(server, primary, caller).await
     } else {
         None
     };
+    // Read the state only now, so that it includes what the fetch has stored.
     let view = server.state();
     let stored_copy = &view.connect().ledger().primary_settings;
     let shared_by_primary = fetched.as_ref().unwrap_or(stored_copy);
@@ -100,11 +101,11 @@ pub(crate) async fn obstacles(
     };
     // A promotion inherits only the stored copy of the primary's settings. The fetch above has
     // written that copy, unless a server in either datacenter runs an older version of Tribune.
-    let is_copy_outdated = shared_by_primary != stored_copy;
+    let is_fetched_but_not_stored = shared_by_primary != stored_copy;
     // Nothing is lost if this datacenter already uses the same certificate lifetimes and signing
     // rate as the primary.
     let would_change_values = || !merged_settings.has_values_of(&ca::settings(server, &view));
-    if is_copy_outdated && would_change_values() {
+    if is_fetched_but_not_stored && would_change_values() {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
              version cannot pass them on: upgrade both datacenters, or set the same values with \
@@ -116,7 +117,7 @@ pub(crate) async fn obstacles(
 
 /// Fetches the primary datacenter's CA settings, or returns `None` if that fails. Also stores them
 /// for a later promotion, unless a server in either datacenter is too old to support that.
-async fn ask_primary_for_settings(
+async fn fetch_and_try_to_store_settings(
     server: &dyn MeshHost,
     primary: &str,
     caller: &Caller,
@@ -197,18 +198,22 @@ fn merge_with_primary(
 
 /// Makes this datacenter's CA the root CA of the mesh, after a promotion. `old_primary_trust`
 /// contains the roots and the chain that this datacenter received from the old primary.
+///
+/// Also returns `Ok` if a concurrent write has prevented the change. If the old primary had no
+/// active root, no new root is created.
 pub(super) async fn inherit(
     server: &dyn MeshHost,
     view: &View,
     old_primary_trust: &Trust,
 ) -> Result<(), MeshError> {
-    let ca_state = ca::context(server, view);
+    let ca_context = ca::context(server, view);
     let Merged {
         config,
         ca_settings,
         conflicts,
-    } = merge_with_primary(server, view, &ca_state.ledger().primary_settings)?;
+    } = merge_with_primary(server, view, &ca_context.ledger().primary_settings)?;
     let mut mesh_ca = MeshCa {
+        // Only a secondary keeps the roots and the chain that it has received from a primary.
         primary: None,
         ..view.mesh_ca().clone()
     };
@@ -217,16 +222,16 @@ pub(super) async fn inherit(
     }
     // Keep the old CA roots trusted until the service certificates from before the promotion have
     // expired. Twice their lifetime leaves a safety margin.
-    let leaves_end_s = ca_state
+    let leaves_end_s = ca_context
         .now_s
-        .saturating_add_unsigned(2 * ca_state.service_life.as_secs());
+        .saturating_add_unsigned(2 * ca_context.service_life.as_secs());
     mesh_ca.earlier_leaves_end_s = mesh_ca.earlier_leaves_end_s.max(leaves_end_s);
 
     // Create the root that replaces the old primary's. `successor` gives its name, and the
     // certificates that link it to the earlier roots (`cross_signed`). There is no `successor` if
     // this datacenter was the primary before, and the mesh still trusts its root from that time.
     let mut new_root = None;
-    if let Some(successor) = promotion::successor(ca_state)
+    if let Some(successor) = promotion::successor(ca_context)
         && let Some(old_primary_root) = old_primary_trust.active()
     {
         let local_root = rotation::active_root(view)?;
@@ -240,6 +245,7 @@ pub(super) async fn inherit(
     }
 
     let change = CaChange {
+        // The change applies only if the table of roots still has this index.
         checked_at: view.connect().index,
         ca: mesh_ca,
         root: new_root,

@@ -36,7 +36,7 @@ const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 const COMPARISONS_PER_LIFE: u32 = 4;
 /// The pause between two requests to the primary while this datacenter's intermediate certificate
 /// is not valid yet, as when the primary's clock was ahead.
-const EARLY_INTERMEDIATE_PAUSE: Duration = Duration::from_secs(5);
+const NOT_VALID_YET_PAUSE: Duration = Duration::from_secs(5);
 /// An error is logged only after it has lasted this long, because datacenters that start together
 /// need a moment to find each other.
 const WARN_AFTER: Duration = Duration::from_secs(15);
@@ -187,7 +187,7 @@ fn comparison_interval(server: &Server, primary_trust: &Trust) -> Duration {
     let is_intermediate_not_valid_yet =
         chains::has_early_signer(ca::context(server, &server.view()), primary_trust);
     let quiet_time = if is_intermediate_not_valid_yet {
-        EARLY_INTERMEDIATE_PAUSE
+        NOT_VALID_YET_PAUSE
     } else {
         QUIET_TIME_MAX
     };
@@ -216,7 +216,11 @@ impl UpdateInputs {
 }
 
 /// Returns the CA roots that this secondary datacenter must trust and the certificate chain that it
-/// must sign with, or `None` if both are already stored.
+/// must sign with, or `None` if both are already stored. On the leader, there are three cases:
+///
+/// - The chain can be reused, but the roots or the chain differ from the stored ones: return them.
+/// - Both are stored, and the intermediate certificate is valid: return `None`.
+/// - Otherwise, ask the primary to sign a new intermediate certificate.
 ///
 /// `others_may_lack_root` says that another datacenter may still lack the primary's active root. It
 /// could not verify certificates under a newly promoted primary's root, so we keep our old chain.
@@ -260,11 +264,10 @@ async fn wanted_trust(
     // If the primary's clock was ahead, this datacenter's intermediate certificate may not be valid
     // yet. A new one is then needed, even if the roots are unchanged.
     let is_not_valid_yet = chains::has_early_signer(ca::context(server, view), primary_trust);
-    if is_stored && !is_not_valid_yet {
-        return Ok(None);
-    }
-    if reusable.is_some() && !is_stored {
-        return Ok(reusable);
+    match reusable {
+        Some(changed) if !is_stored => return Ok(Some(changed)),
+        Some(_) if !is_not_valid_yet => return Ok(None),
+        Some(_) | None => {}
     }
 
     // Ask the primary for a new intermediate certificate: ours is missing, does not fit the
@@ -299,7 +302,8 @@ async fn wanted_trust(
 }
 
 /// True if this datacenter is taking over as the primary, but has never had the mesh's roots, for
-/// example because it has lost its data.
+/// example because it has lost its data. It still counts as a secondary until the takeover ends.
+/// A former primary does not qualify, because it has the mesh's roots from that time.
 fn is_promoted_without_roots(current: &CurrentContext) -> bool {
     let view = current.context().view;
     let is_taking_over = view

@@ -195,9 +195,9 @@ impl ServerPort {
                 session.while_allowed(Box::pin(receive)).await
             }
             Work::Snapshots => {
-                // Servers of Tribune's first version cannot prove that they know the gossip key,
-                // but are admitted for rolling upgrades. `is_proven` selects their shorter request
-                // format.
+                // `is_proven` is false for a server of Tribune's first version, which cannot prove
+                // that it knows the gossip key, but is admitted for rolling upgrades. Such a server
+                // sends a shorter request.
                 let serve = self.snapshots.serve(&mut stream, is_proven);
                 session.while_allowed(Box::pin(serve)).await
             }

@@ -18,8 +18,8 @@ use crate::fatal_errors::ServerFailure;
 ///
 /// The disk thread has to append each client's write to the log. To save waking a second thread, it
 /// normally also passes the write to Raft. But a stalled disk would then delay sending the write to
-/// the followers. So whoever queues a write checks this limit, and also wakes the main Raft thread
-/// if it is exceeded.
+/// the followers. So whoever queues a write checks this limit, and also wakes the replica's own
+/// thread if it is exceeded.
 ///
 /// A write that was queued before the limit was reached is delayed until the next message or Raft
 /// tick at most.
@@ -106,8 +106,8 @@ impl Turns {
     pub fn take(&self) {
         // `try_take_turn` processes the queued jobs on this thread, and returns how long Raft can
         // then sleep. Zero means that work is left, and `None` that this thread could not run Raft
-        // at all. In both cases, wake the main Raft thread. For a longer time that is unnecessary,
-        // because that thread wakes up by itself at the next Raft tick.
+        // at all. In both cases, wake the replica's own thread. For a longer time that is
+        // unnecessary, because that thread wakes up by itself at the next Raft tick.
         let is_work_left = self.try_take_turn().is_none_or(|wait| wait.is_zero());
         if is_work_left {
             self.wake();
@@ -131,8 +131,8 @@ impl Turns {
     }
 
     /// Wakes a thread to pass a client's newly queued write to Raft. This is normally the disk
-    /// thread rather than the main Raft thread, because the disk thread has to append the write to
-    /// the log anyway. While it is busy, further writes accumulate into one batch.
+    /// thread rather than the replica's own thread, because the disk thread has to append the write
+    /// to the log anyway. While it is busy, further writes accumulate into one batch.
     pub(crate) fn wake_for_write(&self) {
         let Some(wake_disk) = self.wake_disk.get() else {
             return self.wake();

@@ -193,41 +193,43 @@ impl NewConnection<'_> {
 
     /// Routes a connection on a TCP listener, where a client may start with a TLS handshake, start
     /// with other data, or wait for the server to speak first.
+    ///
+    /// A client that starts a handshake is routed by its server name, if the listener has TLS
+    /// routes. Any other client gets the plain route, or is refused unless it asks for TLS in
+    /// PostgreSQL's way.
     async fn admit_by_first_byte(mut self) -> Result<Admitted, Rejection> {
         let server_name = None;
         let plain = self.find_route(server_name).await;
-        let has_plain_route = plain.is_some();
         let listener_name = &self.port.listener.name;
         let routing = &self.port.shared.routing;
         // Waiting for the client's first byte delays protocols in which the server speaks first, so
         // wait only if this listener has a TLS route. If a plain route matches, ignore the TLS
         // routes that name no listener, or a single service tag could delay every listener.
-        let expects_tls = if has_plain_route {
-            routing.load().table.has_own_tls_routes(listener_name)
+        let (expects_tls, wait_max) = if plain.is_some() {
+            let has_routes = routing.load().table.has_own_tls_routes(listener_name);
+            (has_routes, FIRST_BYTE_TIME_MAX)
         } else {
-            routing.load().table.has_tls_routes(listener_name)
+            let has_routes = routing.load().table.has_tls_routes(listener_name);
+            (has_routes, Duration::MAX)
         };
         if expects_tls {
-            let wait_max = if has_plain_route {
-                FIRST_BYTE_TIME_MAX
-            } else {
-                Duration::MAX
-            };
             let starts_with_tls = timeout(wait_max, self.start.starts_with_tls())
                 .await
                 .unwrap_or(Ok(false))?;
             if starts_with_tls {
                 return self.admit_with_tls(plain).await;
             }
-            // A PostgreSQL client asks for TLS in a message of its own before the handshake. Accept
-            // that request here, unless there is a plain TCP route, whose database server will
-            // answer it.
-            if !has_plain_route && self.start.accept_postgres().await? {
-                self.is_postgres = true;
-                return self.admit_with_tls(NO_PLAIN_ROUTE).await;
-            }
         }
-        Ok(self.pass_through(plain.ok_or(Rejection::NoRoute)?))
+        if let Some(plain) = plain {
+            return Ok(self.pass_through(plain));
+        }
+        // A PostgreSQL client asks for TLS in a message of its own before the handshake. There is
+        // no plain route to a database server that would answer that request, so accept it here.
+        if expects_tls && self.start.accept_postgres().await? {
+            self.is_postgres = true;
+            return self.admit_with_tls(NO_PLAIN_ROUTE).await;
+        }
+        Err(Rejection::NoRoute)
     }
 
     /// Reads the TLS ClientHello, and routes the connection by its server name. If the data turns
@@ -284,6 +286,7 @@ impl NewConnection<'_> {
             // This route forwards connections whatever they contain, so the balancer removes TLS
             // only if the listener itself requires it.
             Transport::Tcp => listener.has_tls,
+            // A passthrough route leaves the handshake to the instance.
             _ => false,
         };
         if is_decrypted {
@@ -325,15 +328,15 @@ impl NewConnection<'_> {
         if has_read_all_tags {
             return find();
         }
-        let from_settings =
+        let configured_route =
             find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
         let is_tls_host = |name| shared.routing.load().table.tls_host(name).is_some();
         // The routes in service tags are still being read. There is no need to wait for them if a
         // configured route matches, or if the host serves HTTPS, where each request is routed
         // separately and waits if necessary.
         let is_for_https = !listener.is_tcp && server_name.is_some_and(is_tls_host);
-        if from_settings.is_some() || is_for_https {
-            return from_settings;
+        if configured_route.is_some() || is_for_https {
+            return configured_route;
         }
         // Wait for the routes in service tags. If that takes too long, the connection is treated
         // like one that no TCP route matches: a TCP listener refuses it, and any other serves it as
@@ -358,13 +361,13 @@ impl NewConnection<'_> {
         Admitted::of_socket(start.into_socket(), addresses, session)
     }
 
-    /// Completes the TLS handshake. The decrypted connection goes to the TCP route `entry`, or
+    /// Completes the TLS handshake. The decrypted connection goes to `tcp_route`, or
     /// carries HTTP requests if there is no such route.
     async fn terminate_tls(
         self,
         hello: Box<Hello>,
         server_name: &str,
-        entry: Option<Arc<Entry>>,
+        tcp_route: Option<Arc<Entry>>,
     ) -> Result<Admitted, Rejection> {
         let NewConnection {
             port,
@@ -377,13 +380,13 @@ impl NewConnection<'_> {
         let tls = routing.tls.as_ref().ok_or(Rejection::NoCertificate)?;
         let (client_verifier, configs) = match &tls.with_client_auth {
             Some((verifier, configs))
-                if asks_for_certificate(&routing, entry.as_deref(), server_name) =>
+                if asks_for_certificate(&routing, tcp_route.as_deref(), server_name) =>
             {
                 (Some(verifier), configs)
             }
             _ => (None, &tls.without_client_auth),
         };
-        let config = if entry.is_some() {
+        let config = if tcp_route.is_some() {
             &configs.tcp
         } else {
             &configs.http
@@ -393,7 +396,7 @@ impl NewConnection<'_> {
         let (_, tls_connection) = stream.get_ref();
         let handshake = Handshake::of(tls_connection, client_verifier);
         let is_authenticated = handshake.subject(&routing).is_some();
-        let session = match entry {
+        let session = match tcp_route {
             // Over HTTP, the client certificate is checked against the route of each request.
             None => HttpSession::open(port.clone(), addresses, Some(handshake)),
             Some(entry) if needs_certificate(&routing, &entry.route) && !is_authenticated => {
@@ -419,10 +422,10 @@ impl NewConnection<'_> {
     }
 }
 
-/// Returns true if the handshake should ask for a client certificate. `entry` is the connection's
-/// TCP route, if it has one.
-fn asks_for_certificate(routing: &Routing, entry: Option<&Entry>, server_name: &str) -> bool {
-    match entry {
+/// Returns true if the handshake should ask for a client certificate. `tcp_route` is `None` for a
+/// connection that carries HTTP.
+fn asks_for_certificate(routing: &Routing, tcp_route: Option<&Entry>, server_name: &str) -> bool {
+    match tcp_route {
         Some(entry) => needs_certificate(routing, &entry.route),
         None => routing.table.asks_client_certificate(server_name),
     }

@@ -81,8 +81,12 @@ struct StaleServices {
 }
 
 impl StaleServices {
+    fn mark(&mut self, service: &str) {
+        self.mark_and_list_removed(service);
+    }
+
     /// Marks `service` as stale, and returns the list of its removed backends.
-    fn mark(&mut self, service: &str) -> &mut Vec<Arc<Slot>> {
+    fn mark_and_list_removed(&mut self, service: &str) -> &mut Vec<Arc<Slot>> {
         self.removed_by_service
             .entry(service.to_owned())
             .or_default()
@@ -191,7 +195,7 @@ impl Backends {
     pub fn remove(&mut self, key: &BackendKey) {
         // Keep the removed backends until the next `fill`, so that the service's other backends can
         // take over what they know about each instance, such as its failures.
-        let removed = self.stale.mark(&key.service);
+        let removed = self.stale.mark_and_list_removed(&key.service);
         for is_tcp in [FOR_HTTP, FOR_TCP] {
             if let Some(slot) = self.slots.remove(&(key.clone(), is_tcp)) {
                 removed.push(slot);
@@ -263,6 +267,7 @@ impl Backends {
         let now = now();
         let slots = self.slots_of(service).filter(|slot| slot.is_declared());
         let departed_nodes = &rows.left;
+        // Ask each backend when its grace period would end if it were given no instances now.
         let ends = slots.filter_map(|slot| {
             let without_instances = slot.selection()?.follow(&[], departed_nodes, now);
             without_instances.away_until()
@@ -314,6 +319,7 @@ impl Backends {
         Poll::Pending
     }
 
+    /// Stores the new result of the catalog query `source`. The query's `CatalogWatch` calls this.
     fn set_followed(&mut self, source: &Source, rows: Rows) {
         if let Some(query) = self.queries.get_mut(source) {
             query.rows = Some(rows);
@@ -377,6 +383,8 @@ impl Backends {
     fn fill_service(&self, service: &str, removed: &[Arc<Slot>], table: &Table) {
         let mut shared_targets = self.targets_by_sharing_key(service, removed);
 
+        // The rows with the service's tags say which instances belong to each declared backend.
+        // The addresses may come from other rows: in the mesh, they are those of the sidecars.
         let declared_rows = self.declared.get(service);
         let tagged_by_backend = match declared_rows {
             Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
@@ -398,6 +406,7 @@ impl Backends {
                         among,
                     });
             let mut selection = address_rows.follow(&backend.selection(), &slot.key, tagged);
+            // Use one state for each instance in all backends that connect to it in the same way.
             selection.share(
                 shared_targets
                     .entry(sharing_key(slot, &backend))

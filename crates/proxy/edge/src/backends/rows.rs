@@ -177,8 +177,11 @@ impl Rows {
     /// [`Rows::declarations`].
     ///
     /// While a backend has healthy instances, only their tags set its access rules. A critical
-    /// instance with other tags may want stricter rules. It is therefore excluded if a panic
-    /// threshold could send it requests.
+    /// instance with other tags may want stricter rules, so it is left out of a backend if:
+    ///
+    /// - no healthy instance declares the same routes as it does,
+    /// - the backend has healthy instances with other tags, and
+    /// - a panic threshold could send it requests.
     pub fn by_backend<'a>(
         &'a self,
         service: &str,
@@ -204,10 +207,12 @@ impl Rows {
             let are_tags_in_effect = has_healthy_declarer(tags);
             for key in keys.iter() {
                 let has_rules_of_others = !are_tags_in_effect && healthy_backends.contains(key);
-                let may_get_unwanted_requests = has_rules_of_others && may_panic(key);
-                if !may_get_unwanted_requests {
-                    rows_by_backend.entry(key).or_default().push(row);
+                // Only a panic threshold sends requests to a critical instance while the backend
+                // has healthy ones. Without one, the instance can stay in the backend.
+                if has_rules_of_others && may_panic(key) {
+                    continue;
                 }
+                rows_by_backend.entry(key).or_default().push(row);
             }
         }
         rows_by_backend

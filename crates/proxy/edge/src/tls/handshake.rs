@@ -52,19 +52,16 @@ impl Handshake {
     /// Fails with status 421 if a connection for the request's host would match a TCP route. The
     /// browser then opens a new connection, and reaches that route.
     pub fn check_host(&self, table: &Table, wanted: Connection<'_>) -> Result<(), Refusal> {
-        let name = host::name(wanted.server_name.unwrap_or_default());
-        // A client may reuse a TLS connection for a host other than the one that it named in the
-        // handshake. If that other host has a TCP route, we tell the client to reconnect, because
-        // TCP routes are chosen by the server name in the handshake. Skip this for a client that
-        // sent no server name. It would send none on a new connection either, and so would end up
-        // here again.
+        let request_host = host::name(wanted.server_name.unwrap_or_default());
+        // A client that sent no server name is not told to reconnect. It would send none on a new
+        // connection either, and so would end up here again.
         let is_other_host = !self.server_name.is_empty()
-            && !host::name(&self.server_name).eq_ignore_ascii_case(name);
+            && !host::name(&self.server_name).eq_ignore_ascii_case(request_host);
         if !is_other_host {
             return Ok(());
         }
         let connection = Connection {
-            server_name: Some(name),
+            server_name: Some(request_host),
             ..wanted
         };
         let has_tcp_route = table.lookup_tcp(connection).is_some();

@@ -76,6 +76,7 @@ impl Output<'_> {
     /// Source: Apache HTTP Server 2.4 documentation, "Log Files", "Combined Log Format".
     fn combined(&mut self, summary: &Summary<'_>, time: &str) {
         self.address(summary.client.address);
+        // `time` is ` - - [time] "`, which includes the opening quote of the request line.
         self.raw(time);
         match summary.request {
             Some(request) => {
@@ -104,6 +105,7 @@ impl Output<'_> {
 
     /// Writes the facts of the combined log format as JSON fields. See [`Output::combined`].
     fn json(&mut self, summary: &Summary<'_>, time: &str) {
+        // `time` opens the JSON object and its `time` string, and ends after the seconds.
         self.raw(time);
         self.fraction(summary.end.subsec_millis().into());
         self.raw("Z\",\"client\":\"");

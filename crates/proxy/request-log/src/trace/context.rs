@@ -46,6 +46,7 @@ impl SpanContext {
         // An id of zero is invalid, so new ids are at least 1.
         let outgoing = TraceParent {
             trace_id: incoming.map_or_else(|| random_u128().max(1), |parent| parent.trace_id),
+            // The receiving service's parent is this span, so this is the span's own id.
             parent_id: random().max(1),
             flags: inherited_flags | sampled_flag,
         };
